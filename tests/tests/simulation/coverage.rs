@@ -40,7 +40,7 @@ const REQUIRED: [(&str, u64); 40] = [
     ("node stopped after its disk failed", 2),
     ("outcome unknown", 5),
     ("power lost right after a flush", 5),
-    ("power lost right after a vote", 5),
+    ("power lost right after a vote", 10),
     ("removed node stopped", 20),
     ("request delivered", 1_000),
     ("request delivered again", 50),

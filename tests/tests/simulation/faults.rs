@@ -279,6 +279,8 @@ impl Faults {
     /// Cuts the power of a node with a slow disk when the node grants a vote. The node would forget
     /// a vote that it granted before the vote was durable.
     async fn lose_power_at_vote(&mut self, cluster: &mut Cluster) {
+        // Another fault may have left no majority for an election.
+        self.heal(cluster).await;
         cluster.slow_disks(SLOW_SYNC_MAX);
         let mut granted = self.network.votes_granted();
         granted.mark_unchanged();
