@@ -19,6 +19,7 @@ pub mod tcp;
 #[cfg(test)]
 mod test_authority;
 pub mod tls;
+mod unanswered;
 pub mod votes;
 
 /// The kind of a call, which decides how long it may take. Calls never share a connection at the same

@@ -46,7 +46,8 @@ pub async fn start(
 ) -> Result<StartedRaft, String> {
     let (driver, metrics) = (applier.driver.clone(), Arc::clone(&applier.metrics));
     let (node, peers) = (local_node.name().node, Peers::default());
-    let network = Network::new(local_node, transport, peers.clone(), driver.clone(), metrics);
+    let network =
+        Network::new(local_node, transport, log.clone(), peers.clone(), driver.clone(), metrics);
     let (state_machine, run_apply_loop, apply_loop) =
         StateMachineAdapter::new(applier, log.clone(), Arc::clone(&failure));
     let apply_thread = driver.thread("quorate-apply", options.stack_bytes, run_apply_loop);

@@ -116,6 +116,8 @@ struct LogShared {
     database: Mutex<Option<Arc<Database>>>,
     /// Wakes the log thread.
     work: Notify,
+    /// Wakes the callers of [`LogStore::wait_for_entry`].
+    appended: Notify,
     progress: watch::Sender<LogProgress>,
     stats: LogStats,
     config: Config,
@@ -182,6 +184,7 @@ impl LogStore {
             in_memory: Mutex::new(InMemoryLog::new(recovered)),
             database: Mutex::new(Some(Arc::new(database))),
             work: Notify::new(),
+            appended: Notify::new(),
             progress: watch::Sender::new(LogProgress::default()),
             stats: LogStats::default(),
             config,
@@ -295,7 +298,19 @@ impl LogStore {
             }
         }
         self.shared().work.notify_one();
+        self.shared().appended.notify_waiters();
         Ok(())
+    }
+
+    /// Waits until the log has reached `index`. The entry need not be durable. Cancel-safe.
+    pub async fn wait_for_entry(&self, index: u64) {
+        loop {
+            let appended = self.shared().appended.notified();
+            if index < self.bounds().end {
+                return;
+            }
+            appended.await;
+        }
     }
 
     /// Saves the vote, and returns when it is durable. A cancelled call may still save it.

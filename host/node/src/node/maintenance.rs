@@ -43,7 +43,7 @@ impl Maintenance {
         let mut state_failed = node.state.failed();
         loop {
             tokio::select! {
-                _ = node.failure.wait() => return self.stop_consensus().await,
+                fault = node.failure.wait() => return self.stop_consensus(&fault).await,
                 error = node.log.failed() => {
                     node.failure.set(Fault::new(ErrorChain(&*error).to_string()));
                 }
@@ -67,7 +67,12 @@ impl Maintenance {
 
     /// Transfers leadership and stops consensus, so that no other node waits while this one closes
     /// its files.
-    async fn stop_consensus(&self) {
+    async fn stop_consensus(&self, fault: &Fault) {
+        if fault.poison.is_some() && self.node.consensus.leadership().is_leader {
+            // Let the followers learn that the operation is committed. The operator needs to see if
+            // they panic there, too.
+            self.node.driver.sleep(self.node.settings.timing.heartbeat).await;
+        }
         if !transfer_leadership(&self.node, self.transfer_time(), |_| true).await {
             tracing::warn!("no other node became the leader in time");
         }

@@ -1,15 +1,17 @@
-//! The limit on the number of running queries.
+//! Queries at a leader that was replaced, and the limit on the number of running queries.
 
 use crate::memory;
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use memory::{ClientConnection, Host, KV, done, get, set, value};
+use memory::{ClientConnection, Cluster, Host, KV, done, get, set, value};
 use quorate_core::query;
 use quorate_core::stored_modules;
 use quorate_engine::{Config, Engine};
 use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
 use quorate_storage::memory_disk::MemoryDisk;
+use tokio::time::sleep;
 
 const CONSISTENCIES: [Consistency; 2] = [Consistency::Linearizable, Consistency::Stale];
 
@@ -19,6 +21,36 @@ pub(crate) async fn query(client: &mut ClientConnection, consistency: Consistenc
         ServerMessage::QueryResponse { outcome, .. } => outcome,
         other => panic!("not a response: {other:?}"),
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_acknowledgements_do_not_confirm_a_replaced_leader() {
+    // Virtual time in which the nodes handle a message.
+    const STEP: Duration = Duration::from_millis(50);
+    let cluster = Cluster::start().await;
+    let old = cluster.leader().await;
+    let followers = || cluster.hosts.keys().copied().filter(|node| *node != old);
+    let (writer, credentials) = cluster.create_session().await;
+    let mut reader = cluster.connect().await;
+    reader.create_with([2; 16], 3_600_000).await;
+    sleep(STEP).await;
+
+    followers().for_each(|node| cluster.network.delay_answers(node, old));
+    writer.command(1, set("a", "old")).await;
+    sleep(STEP).await;
+    cluster.network.isolate(old);
+    let mut writer = cluster.hosts[&cluster.new_leader(old).await].connect().await;
+    writer.resume(&credentials).await;
+    assert_eq!(writer.call(2, set("a", "new")).await, done());
+
+    let deliver = async {
+        for node in followers() {
+            sleep(STEP).await;
+            cluster.network.deliver_answers(node, old);
+        }
+    };
+    let (outcome, ()) = tokio::join!(query(&mut reader, Consistency::Linearizable), deliver);
+    assert_eq!(outcome, Outcome::NotLeader { leader: None });
 }
 
 #[tokio::test(start_paused = true)]

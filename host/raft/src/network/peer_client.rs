@@ -15,6 +15,7 @@ use openraft::raft::{
 use quorate_core::records::FeatureLevels;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::{Metrics, Peer, observe};
+use quorate_storage::log::LogStore;
 use quorate_storage::state::SnapshotError;
 
 use super::super::handle::{PeerReport, PeerReports};
@@ -28,6 +29,7 @@ use super::super::rpc::{
 use super::super::types::{LogId, Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::{Acknowledged, DurableLogEnd};
 use super::announced::AnnouncedAddresses;
+use super::unanswered::UnansweredAppends;
 use super::votes::Votes;
 use super::{Lane, Link, LinkError, Transport};
 
@@ -38,6 +40,7 @@ type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 pub struct Network {
     local_node: LocalNode,
     transport: Arc<dyn Transport>,
+    log: LogStore,
     driver: Driver,
     metrics: Arc<Metrics>,
     peers: Peers,
@@ -90,11 +93,12 @@ impl Network {
     pub fn new(
         local_node: LocalNode,
         transport: Arc<dyn Transport>,
+        log: LogStore,
         peers: Peers,
         driver: Driver,
         metrics: Arc<Metrics>,
     ) -> Self {
-        Self { local_node, transport, driver, metrics, peers }
+        Self { local_node, transport, log, driver, metrics, peers }
     }
 
     fn client(&self, target: NodeId, node: &Member, appends: Appends) -> PeerNetwork {
@@ -273,7 +277,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         option: RPCOption,
     ) -> openraft::base::BoxFuture<
         's,
@@ -300,6 +304,8 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             body
         };
         let link = self.link();
+        let unanswered = UnansweredAppends::default();
+        let mut input = unanswered.clone().record(input, self.network.log.clone()).boxed();
         Box::pin(async move {
             // Connect only when there is a request. While openraft backs off from this peer, the
             // input has none.
@@ -317,8 +323,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
                 if let Ok(matched) = &answer {
                     kept.check(node, matched.as_ref())?;
                 }
-                Ok(answer)
+                Ok(unanswered.answered(answer))
             });
+            let answers = answers.filter_map(|answer| std::future::ready(answer.transpose()));
             let answers: openraft::base::BoxStream<'s, _> = Box::pin(answers);
             Ok(answers)
         })

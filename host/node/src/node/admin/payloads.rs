@@ -1,6 +1,7 @@
 //! `/v1/payloads/convert`: converts payloads to JSON and back. The active module does the work.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::body::Bytes;
@@ -11,9 +12,14 @@ use quorate_core::state::StateView;
 use quorate_gateway::query_runner::{ConversionError, Queries};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
+use tokio::time::timeout;
 
 use super::{AdminState, BODY_BYTES_MAX, HttpError};
 use crate::text::{self, hex, unhex};
+
+/// Time to wait for the entry of a payload. A client gets its response a few milliseconds before the
+/// followers apply the entry.
+const APPLY_WAIT_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -84,6 +90,12 @@ pub(super) async fn convert(
             ConversionResponse { json: None, payload: Some(hex(&payload.await?)) }
         }
         Conversion::ToJson { kind, payload, index } => {
+            if let (Some(index), Ok(group)) = (index, admin.group()) {
+                let mut applied = group.apply_status().applied();
+                // After a timeout, the conversion reports that this node is behind.
+                let _ =
+                    timeout(APPLY_WAIT_MAX, applied.wait_for(|applied| *applied >= index)).await;
+            }
             let json = run(&admin, move |queries, view, applied| match index {
                 Some(index) if index > applied => Err(ConversionError::Behind(index)),
                 _ => queries.to_json(view, kind, &payload, index),

@@ -23,6 +23,8 @@ pub struct MemoryNetwork {
     isolated: Arc<Mutex<BTreeSet<String>>>,
     /// Nodes whose appends are lost.
     without_appends: Arc<Mutex<BTreeSet<String>>>,
+    /// Answers to appends are delayed from the first of these addresses to the second.
+    delayed: watch::Sender<BTreeSet<[String; 2]>>,
     lost_calls: Arc<Mutex<Option<Kind>>>,
     lost_response: Arc<Mutex<Option<Kind>>>,
     repeated_call: Arc<Mutex<Option<Kind>>>,
@@ -83,6 +85,16 @@ impl MemoryNetwork {
 
     fn loses_appends(&self) -> bool {
         self.without_appends.lock().unwrap().contains(&self.own)
+    }
+
+    /// Delays the answers of a node to appends, until [`Self::deliver_answers`].
+    pub fn delay_answers(&self, from: NodeId, to: NodeId) {
+        self.delayed.send_if_modified(|delayed| delayed.insert([from, to].map(raft_address)));
+    }
+
+    /// Delivers the delayed answers of a node, even if the leader is isolated by now.
+    pub fn deliver_answers(&self, from: NodeId, to: NodeId) {
+        self.delayed.send_if_modified(|delayed| delayed.remove(&[from, to].map(raft_address)));
     }
 
     /// Loses all calls of this kind, until it is called with `None`.
@@ -191,9 +203,15 @@ impl Link for MemoryLink {
             });
             let opened = opened.await.map_err(|_| link.broken("the node has ended".to_owned()))?;
             let responses = opened.map_err(|refused| link.broken(refused.reason))?;
-            let responses = responses.map(move |response| {
-                link.network.service(&link.address)?;
-                response.map_err(|refused| link.broken(refused.reason))
+            let responses = responses.then(move |response| {
+                let link = link.clone();
+                async move {
+                    link.network.service(&link.address)?;
+                    let route = [link.address.clone(), link.network.own.clone()];
+                    let mut delayed = link.network.delayed.subscribe();
+                    delayed.wait_for(|delayed| !delayed.contains(&route)).await.unwrap();
+                    response.map_err(|refused| link.broken(refused.reason))
+                }
             });
             Ok(responses.take_until(ended(Some(connection))).boxed())
         })
