@@ -197,7 +197,7 @@ fn redb_panic_is_reported_as_damage() {
 async fn missing_meta_field_is_noticed() {
     let (bytes, expected) = sample().await;
     let mut refused = 0;
-    for name in [&b"vote"[..], b"purged", b"committed"] {
+    for name in [&b"vote"[..], b"purged", b"committed", b"newest"] {
         let places = bytes.windows(name.len()).enumerate();
         let places = places.filter(|(_, window)| *window == name);
         for (at, _) in places {
@@ -209,7 +209,7 @@ async fn missing_meta_field_is_noticed() {
             }
         }
     }
-    assert!(refused >= 19 * 8, "{refused}");
+    assert!(refused >= 25 * 8, "{refused}");
 }
 
 /// Changes the content of a file through redb, so that redb's own checksums are right.
@@ -235,7 +235,7 @@ fn flipped(value: &[u8]) -> Vec<u8> {
 #[tokio::test(start_paused = true)]
 async fn damage_that_redb_cannot_see_is_found_by_our_checksums() {
     let (bytes, expected) = sample().await;
-    for mark in ["identity", "vote", "purged", "committed"] {
+    for mark in ["identity", "vote", "purged", "committed", "newest"] {
         let damaged = rewritten(&bytes, |transaction| {
             let mut meta = transaction.open_table(file::META).unwrap();
             let value = flipped(meta.get(mark).unwrap().unwrap().value());
@@ -266,5 +266,25 @@ async fn a_newer_format_is_refused() {
     transaction.commit().unwrap();
     drop(database);
     let text = try_open(&disk).unwrap_err().to_string();
-    assert_eq!(text, "raft.redb has format 2, this binary reads 1");
+    assert_eq!(text, "raft.redb has format 3, this binary reads 2");
+}
+
+#[tokio::test(start_paused = true)]
+async fn format_1_is_read_and_upgraded() {
+    let disk = MemoryDisk::new();
+    let log = try_open(&disk).unwrap();
+    // A large entry goes to `frames` at once, as all entries did in format 1.
+    log.append(vec![entry(1, 0, 5000)], drop).await.unwrap();
+    let expected = contents(&log).await;
+    log.close().await.unwrap();
+    let old = rewritten(&disk.contents(FILE).unwrap(), |transaction| {
+        let mut meta = transaction.open_table(file::META).unwrap();
+        assert!(meta.get("newest").unwrap().is_none());
+        file::put_meta(&mut meta, "format", |out| _ = out.u32(1)).unwrap();
+    });
+    assert!(!is_refused(old.clone(), &expected, "format 1").await);
+    rewritten(&old, |transaction| {
+        let meta = transaction.open_table(file::META).unwrap();
+        assert_eq!(meta.get("format").unwrap().unwrap().value()[..4], file::FORMAT.to_be_bytes());
+    });
 }

@@ -3,12 +3,20 @@
 //! The table `frames` has the entries, see [`frame`](super::frame). The table `meta` has `format`,
 //! `identity`, `vote`, `purged` and `committed`, each followed by a checksum of 8 bytes. Numbers
 //! are big-endian.
+//!
+//! The newest entries are in `meta`, too, until they fill a page: `newest` has the key and the value of
+//! their frame. A commit takes longer with each page that it writes. `meta` is a single page that changes
+//! with each commit anyway, while a change of `frames` writes a page on each level of its tree.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use quorate_core::codec::{DecodeError, RecordReader, RecordWriter};
-use redb::{ReadableDatabase, ReadableTable, Table, TableDefinition, TableError, WriteTransaction};
+use redb::{
+    ReadTransaction, ReadableDatabase, ReadableTable, Table, TableDefinition, TableError,
+    WriteTransaction,
+};
 
 use super::entry::{LogEntry, Vote};
 use super::error::Error;
@@ -21,7 +29,10 @@ use crate::{Identity, LogPosition};
 pub(super) const FRAMES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("frames");
 pub(super) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 
-pub(super) const FORMAT: u32 = 1;
+/// Format 1 differs only in that it has no `newest`.
+pub(super) const FORMAT: u32 = 2;
+/// Largest frame in `meta`. It shares a page of 4 KiB with the other fields.
+const NEWEST_FRAME_BYTES_MAX: usize = 3400;
 const NEW_FILE: &str = "raft.redb.new";
 const NO_CLUSTER: [u8; 16] = [0; 16];
 /// Page cache while only the identity is read.
@@ -51,6 +62,7 @@ pub(super) enum LogWrite {
 /// Content of the file when it is opened.
 #[derive(Debug)]
 pub(super) struct RecoveredLog {
+    format: u32,
     pub(super) identity: Identity,
     pub(super) vote: Option<Vote>,
     pub(super) purged: Option<LogPosition>,
@@ -75,12 +87,16 @@ pub(super) fn open(
         // Rename the new file only when it is complete. So an empty `raft.redb` is always damage.
         disk.remove(NEW_FILE).map_err(source)?;
         let database = open_database(disk, NEW_FILE, cache_bytes)?;
-        guarded(|| create(&database, &identity))?;
+        guarded(|| write_header(&database, &identity))?;
         drop(database);
         disk.rename(NEW_FILE, FILE).map_err(source)?;
     }
     let database = open_database(disk, FILE, cache_bytes)?;
     let recovered = guarded(|| recover(&database, expected))?;
+    if recovered.format < FORMAT {
+        // Older releases must refuse the file from now on, because they would miss the newest entries.
+        guarded(|| write_header(&database, &recovered.identity))?;
+    }
     Ok((database, recovered))
 }
 
@@ -98,7 +114,8 @@ fn open_database(disk: &dyn Disk, name: &str, cache_bytes: usize) -> Result<Data
     guarded(|| Ok(redb_file::open(backend, cache_bytes, true)?))
 }
 
-fn create(database: &redb::Database, identity: &Identity) -> Result<(), Error> {
+/// Writes the format and the identity, and creates the tables if they do not exist.
+fn write_header(database: &redb::Database, identity: &Identity) -> Result<(), Error> {
     let transaction = database.begin_write()?;
     transaction.open_table(FRAMES)?;
     let mut meta = transaction.open_table(META)?;
@@ -119,7 +136,7 @@ fn recover(database: &redb::Database, expected: &ExpectedIdentity) -> Result<Rec
     };
     let format = get_meta(&meta, "format", |input| input.u32())?;
     let found = format.ok_or_else(|| Error::damaged("its format is missing"))?;
-    if found != FORMAT {
+    if !(1..=FORMAT).contains(&found) {
         return Err(Error::Format { found, known: FORMAT });
     }
     let identity = get_identity(&meta)?;
@@ -127,30 +144,31 @@ fn recover(database: &redb::Database, expected: &ExpectedIdentity) -> Result<Rec
     let vote = get_meta(&meta, "vote", Vote::decode)?;
     let purged = get_meta(&meta, "purged", LogPosition::decode)?;
     let committed = get_meta(&meta, "committed", LogPosition::decode)?;
-    let frames = transaction.open_table(FRAMES)?;
-    let (first, end, last) = check_frames(&frames, purged)?;
-    Ok(RecoveredLog { identity, vote, purged, committed, first, end, last: last.or(purged) })
+    let (first, end, last) = check_frames(&transaction, purged)?;
+    Ok(RecoveredLog {
+        format: found,
+        identity,
+        vote,
+        purged,
+        committed,
+        first,
+        end,
+        last: last.or(purged),
+    })
 }
 
 /// Checks all frames, and that no entry is missing. Returns the index of the first entry, the index
 /// after the last one, and the position of the last one.
 fn check_frames(
-    frames: &impl ReadableTable<u64, &'static [u8]>,
+    transaction: &ReadTransaction,
     purged: Option<LogPosition>,
 ) -> Result<(u64, u64, Option<LogPosition>), Error> {
     let begin = purged.map(|purged| purged.index + 1);
-    // The first frame may still have purged entries at its start.
-    let start = match begin {
-        None => 0,
-        Some(begin) => {
-            frames.range(..=begin)?.next_back().transpose()?.map_or(begin, |(key, _)| key.value())
-        }
-    };
     let mut last_frame: Option<Frame> = None;
     let mut first = None;
-    for item in frames.range(start..)? {
-        let (key, value) = item?;
-        let frame = Frame::open(key.value(), value.value())?;
+    // The first frame may still have purged entries at its start.
+    for frame in frames_in(transaction, begin.unwrap_or(0)..u64::MAX)? {
+        let frame = frame?;
         let expected = last_frame.as_ref().map_or(first, |last| Some(last.end()));
         if expected.is_some_and(|expected| expected != frame.first()) {
             let what = format!("frame {} does not follow the one before it", frame.first());
@@ -174,7 +192,7 @@ fn check_frames(
     Ok((begin, end, last.map(|entry| entry.position)))
 }
 
-/// Writes one durable transaction. Returns the size of its frames in bytes.
+/// Writes one durable transaction. Returns the size of its new entries in bytes.
 pub(super) fn commit<'a>(
     database: &Database,
     writes: impl Iterator<Item = &'a LogWrite>,
@@ -189,19 +207,18 @@ fn write_transaction<'a>(
     committed: Option<LogPosition>,
 ) -> Result<u64, Error> {
     let mut transaction = database.begin_write()?;
-    let mut has_vote = false;
-    let bytes = {
-        let mut tables = Tables::open(&transaction)?;
-        for write in writes {
-            has_vote |= matches!(write, LogWrite::Vote(_));
-            tables.write(write)?;
-        }
-        tables.flush()?;
-        if let Some(committed) = committed {
-            put_meta(&mut tables.meta, "committed", |out| committed.encode(out))?;
-        }
-        tables.bytes
-    };
+    let (mut has_vote, mut has_purge) = (false, false);
+    let mut tables = Tables::open(&transaction)?;
+    for write in writes {
+        has_vote |= matches!(write, LogWrite::Vote(_));
+        has_purge |= matches!(write, LogWrite::Purge(_));
+        tables.write(write)?;
+    }
+    let bytes = tables.bytes;
+    tables.finish(committed)?;
+    // Without a reader, redb frees the replaced pages in a second transaction, which takes a sixth of the
+    // time. With a reader, the next commit frees them. Only a purge must make room at once.
+    let _reader = if has_purge { None } else { Some(database.begin_read()?) };
     // After a crash, redb drops the last commit if that was made in one phase and is damaged. A
     // vote must not be lost this way.
     transaction.set_two_phase_commit(has_vote);
@@ -212,18 +229,19 @@ fn write_transaction<'a>(
 struct Tables<'t> {
     frames: Table<'t, u64, &'static [u8]>,
     meta: Table<'t, &'static str, &'static [u8]>,
+    /// The entries after those in `frames`.
     builder: FrameBuilder,
     bytes: u64,
 }
 
 impl<'t> Tables<'t> {
     fn open(transaction: &'t WriteTransaction) -> Result<Self, Error> {
-        Ok(Self {
-            frames: transaction.open_table(FRAMES)?,
-            meta: transaction.open_table(META)?,
-            builder: FrameBuilder::default(),
-            bytes: 0,
-        })
+        let meta = transaction.open_table(META)?;
+        let mut builder = FrameBuilder::default();
+        if let Some(frame) = newest_frame(&meta)? {
+            builder.push_from(&frame, frame.end())?;
+        }
+        Ok(Self { frames: transaction.open_table(FRAMES)?, meta, builder, bytes: 0 })
     }
 
     fn write(&mut self, write: &LogWrite) -> Result<(), Error> {
@@ -241,6 +259,7 @@ impl<'t> Tables<'t> {
 
     fn append(&mut self, entries: &[LogEntry]) -> Result<(), Error> {
         for entry in entries {
+            self.bytes += entry.encoded_bytes() as u64;
             self.builder.push(entry);
             if self.builder.is_full() {
                 self.flush()?;
@@ -249,9 +268,24 @@ impl<'t> Tables<'t> {
         Ok(())
     }
 
+    /// Writes the entries that are not in `frames`, and the committed position.
+    fn finish(mut self, committed: Option<LogPosition>) -> Result<(), Error> {
+        if self.builder.bytes() > NEWEST_FRAME_BYTES_MAX {
+            self.flush()?;
+        }
+        match self.builder.take() {
+            Some((first, value)) => put_meta(&mut self.meta, "newest", |out| {
+                out.u64(first).raw(value);
+            })?,
+            None => drop(self.meta.remove("newest")?),
+        }
+        let Some(committed) = committed else { return Ok(()) };
+        put_meta(&mut self.meta, "committed", |out| committed.encode(out))
+    }
+
+    /// Moves the newest entries to `frames`.
     fn flush(&mut self) -> Result<(), Error> {
         if let Some((first, value)) = self.builder.take() {
-            self.bytes += value.len() as u64;
             self.frames.insert(first, value)?;
         }
         Ok(())
@@ -262,9 +296,7 @@ impl<'t> Tables<'t> {
         self.frames.retain_in(from.., |_, _| false)?;
         let Some(frame) = last_frame_up_to(&self.frames, from)? else { return Ok(()) };
         if frame.end() > from {
-            for index in frame.first()..from {
-                self.builder.push(&frame.entry(index)?);
-            }
+            self.builder.push_from(&frame, from)?;
             self.flush()?;
         }
         Ok(())
@@ -280,6 +312,27 @@ impl<'t> Tables<'t> {
         self.frames.retain_in(..keep, |_, _| false)?;
         put_meta(&mut self.meta, "purged", |out| last.encode(out))
     }
+}
+
+/// Returns the frames with the entries of `range`, in order. The first and the last one may lie outside it.
+fn frames_in(
+    transaction: &ReadTransaction,
+    range: Range<u64>,
+) -> Result<impl Iterator<Item = Result<Frame, Error>>, Error> {
+    let frames = transaction.open_table(FRAMES)?;
+    let first = frames.range(..=range.start)?.next_back().transpose()?;
+    let first = first.map_or(range.start, |(key, _)| key.value());
+    let older = frames.range(first..range.end)?.map(|item| {
+        let (key, value) = item?;
+        Frame::open(key.value(), value.value())
+    });
+    Ok(older.chain(newest_frame(&transaction.open_table(META)?).transpose()))
+}
+
+fn newest_frame(
+    meta: &impl ReadableTable<&'static str, &'static [u8]>,
+) -> Result<Option<Frame>, Error> {
+    get_meta(meta, "newest", |input| Ok(Frame::open(input.u64()?, input.rest())))?.transpose()
 }
 
 fn last_frame_up_to(
@@ -309,14 +362,10 @@ fn read_entries(
     bytes_max: usize,
 ) -> Result<Vec<LogEntry>, Error> {
     let transaction = database.begin_read()?;
-    let frames = transaction.open_table(FRAMES)?;
-    let from = frames.range(..=start)?.next_back().transpose()?;
-    let from = from.map_or(start, |(key, _)| key.value());
     let mut entries: Vec<LogEntry> = Vec::new();
     let mut bytes = 0;
-    for item in frames.range(from..end)? {
-        let (key, value) = item?;
-        let frame = Frame::open(key.value(), value.value())?;
+    for frame in frames_in(&transaction, start..end)? {
+        let frame = frame?;
         let next = start + entries.len() as u64;
         if frame.first() > next {
             break;

@@ -48,6 +48,22 @@ impl FrameBuilder {
         self.lengths.push(length);
     }
 
+    /// Adds the entries of `frame` before the index `end`.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`].
+    pub(super) fn push_from(&mut self, frame: &Frame, end: u64) -> Result<(), Error> {
+        for index in frame.first()..end {
+            self.push(&frame.entry(index)?);
+        }
+        Ok(())
+    }
+
+    /// Size of the frame's value.
+    pub(super) fn bytes(&self) -> usize {
+        HEADER_BYTES + 4 * self.lengths.len() + self.entries.len()
+    }
+
     /// Returns true if the frame is large enough to be written.
     pub(super) fn is_full(&self) -> bool {
         self.entries.len() >= FRAME_BYTES

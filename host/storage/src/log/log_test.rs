@@ -82,6 +82,21 @@ async fn queued_writes_share_a_transaction_and_complete_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn small_entries_are_read_from_the_file_before_and_after_they_fill_a_page() {
+    let disk = MemoryDisk::new();
+    let entries: Vec<_> = (0..30).map(|index| entry(1, index, 300)).collect();
+    for end in 1..=entries.len() {
+        let log = open_with(&disk, small(0));
+        append_and_wait(&log, entries[end - 1..end].to_vec()).await;
+        for split in 0..end {
+            assert_eq!(log.read(0..split as u64).await.unwrap(), entries[..split]);
+            assert_eq!(log.read(split as u64..u64::MAX).await.unwrap(), entries[split..end]);
+        }
+        log.close().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn committed_position_is_saved_with_the_next_write_or_the_close() {
     let disk = MemoryDisk::new();
     let log = open(&disk);

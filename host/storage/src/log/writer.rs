@@ -22,7 +22,7 @@ pub struct LogStats {
     pub commits: AtomicU64,
     /// Appended entries.
     pub entries: AtomicU64,
-    /// Size of the written frames.
+    /// Size of the appended entries.
     pub bytes: AtomicU64,
 }
 
@@ -33,7 +33,7 @@ pub struct Commit {
     pub took: Duration,
     /// Appended entries.
     pub entries: u64,
-    /// Size of the written frames.
+    /// Size of the appended entries.
     pub bytes: u64,
 }
 
