@@ -400,10 +400,10 @@ impl<'a> EntryExecutor<'a> {
         hash.bytes(&self.index.to_be_bytes());
         hash.bytes(&self.meta.time_us.to_be_bytes());
         hash.field(entry);
+        let mut out = RecordWriter::new();
         for result in &results {
-            let mut out = RecordWriter::new();
-            result.encode(&mut out);
-            hash.field(&out.finish());
+            result.encode(out.clear());
+            hash.field(out.as_bytes());
         }
         for (key, value) in writes.iter() {
             hash.field(key);

@@ -79,7 +79,8 @@ pub struct RecordWriter(Vec<u8>);
 
 impl RecordWriter {
     pub fn new() -> Self {
-        Self::default()
+        // Most records fit, so they need only one allocation.
+        Self(Vec::with_capacity(128))
     }
 
     pub fn u8(&mut self, value: u8) -> &mut Self {
@@ -108,6 +109,16 @@ impl RecordWriter {
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Self {
         let length = u32::try_from(bytes.len()).expect("lengths are limited far below 4 GiB");
         self.u32(length).raw(bytes)
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Removes all bytes, and keeps the memory for the next record.
+    pub(crate) fn clear(&mut self) -> &mut Self {
+        self.0.clear();
+        self
     }
 
     pub fn finish(self) -> Vec<u8> {

@@ -38,7 +38,7 @@ pub struct CallHeader {
 impl CallHeader {
     /// Returns the input of a call. `write_body` appends the fields after the header.
     pub fn input(&self, tag: u8, write_body: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-        let mut input = Vec::with_capacity(HEADER_BYTES + 64);
+        let mut input = Vec::with_capacity(HEADER_BYTES + 256);
         input.extend_from_slice(&self.time_us.to_le_bytes());
         input.extend_from_slice(&self.index.to_le_bytes());
         input.extend_from_slice(&self.position.to_le_bytes());

@@ -58,10 +58,18 @@ impl Overlay {
             .map(|(key, value)| (key.as_slice(), value.as_ref()))
     }
 
+    /// Returns false if all writes are before or all are after `[start, end)`. Cheaper than a search.
+    fn may_write(&self, start: &[u8], end: Option<&[u8]>) -> bool {
+        let (first, last) = (self.writes.first_key_value(), self.writes.last_key_value());
+        last.is_some_and(|(last, _)| start <= last.as_slice())
+            && first.is_some_and(|(first, _)| end.is_none_or(|end| first.as_slice() < end))
+    }
+
     /// Adds writes that replace older ones with the same key.
-    pub fn merge(&mut self, newer: Self) {
-        if self.writes.is_empty() {
-            self.writes = newer.writes;
+    pub fn merge(&mut self, mut newer: Self) {
+        // `append` visits the keys of both maps once. `extend` searches for each new key.
+        if newer.len() >= self.len() {
+            self.writes.append(&mut newer.writes);
         } else {
             self.writes.extend(newer.writes);
         }
@@ -158,7 +166,7 @@ impl<'a> MergedWrites<'a> {
     fn new(layers: &[&'a Overlay], start: &[u8], end: Option<&[u8]>, order: Order) -> Self {
         let layers = layers
             .iter()
-            .filter(|layer| !layer.is_empty())
+            .filter(|layer| layer.may_write(start, end))
             .map(|layer| {
                 let range = layer.range(start, end);
                 let range: Box<dyn Iterator<Item = Write<'a>> + 'a> = match order {

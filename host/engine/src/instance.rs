@@ -166,7 +166,8 @@ impl WasmInstance {
         input: &[u8],
         context: &mut CallContext,
     ) -> wasmtime::Result<Result<ModuleReturn, Trap>> {
-        let Some(function) = self.function(export)? else {
+        self.look_up(export)?;
+        let Some(function) = &self.functions[export as usize] else {
             let is_conversion = matches!(export, Export::PayloadFromJson | Export::PayloadToJson);
             return Ok(if is_conversion && self.module.has_json_payloads {
                 Ok(convert_json(export, input))
@@ -198,14 +199,15 @@ impl WasmInstance {
         })
     }
 
-    fn function(&mut self, export: Export) -> wasmtime::Result<Option<ExportFunction>> {
+    /// Adds the function of an export to `functions`, if the module has it.
+    fn look_up(&mut self, export: Export) -> wasmtime::Result<()> {
         let index = export as usize;
         if self.functions[index].is_none()
             && let Some(export) = &self.module.exports[index]
         {
             self.functions[index] = Some(exported(&mut self.store, self.instance, export)?);
         }
-        Ok(self.functions[index].clone())
+        Ok(())
     }
 
     /// Returns the trap that the module has caused. All other errors are faults of this node.

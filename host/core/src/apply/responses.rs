@@ -3,7 +3,8 @@
 //! All responses of a session in one log entry share a record. Below core level 3, each response has
 //! a record of its own. Both kinds can be in the state, and their keys differ.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_protocol::{RequestId, SessionId};
 
@@ -32,13 +33,14 @@ pub(super) struct ResponseCache<'a> {
 
 #[derive(Debug, Default)]
 struct SessionResponses {
-    /// The responses that the client may still ask for.
-    kept: BTreeMap<RequestId, KeptResponse>,
+    /// The responses that the client may still ask for, ordered by request id.
+    kept: VecDeque<KeptResponse>,
     records: Vec<ResponseRecord>,
 }
 
 #[derive(Debug)]
 struct KeptResponse {
+    request: RequestId,
     /// Position in [`SessionResponses::records`].
     record: usize,
     /// Size for the limit of the session.
@@ -70,7 +72,11 @@ impl<'a> ResponseCache<'a> {
     ) -> Result<Option<CachedResponse>, Fault> {
         let base = self.base;
         let responses = self.of(session, progress)?;
-        let Some(kept) = responses.kept.get(&request) else { return Ok(None) };
+        let Ok(position) = responses.kept.binary_search_by_key(&request, |kept| kept.request)
+        else {
+            return Ok(None);
+        };
+        let kept = &responses.kept[position];
         if kept.new.is_some() {
             return Ok(kept.new.clone());
         }
@@ -91,8 +97,8 @@ impl<'a> ResponseCache<'a> {
         progress: &SessionProgress,
         below: RequestId,
     ) -> Result<(u32, u64), Fault> {
-        let kept = self.of(session, progress)?.kept.range(..below);
-        Ok(kept.fold((0, 0), |(count, bytes), (_, kept)| (count + 1, bytes + kept.bytes)))
+        let kept = self.of(session, progress)?.kept.iter().take_while(|kept| kept.request < below);
+        Ok(kept.fold((0, 0), |(count, bytes), kept| (count + 1, bytes + kept.bytes)))
     }
 
     /// Evicts the responses below `below`, and adds the response to a new command.
@@ -110,10 +116,8 @@ impl<'a> ResponseCache<'a> {
         };
         let responses = self.of(session, progress)?;
         let mut deleted = Vec::new();
-        while let Some(first) = responses.kept.first_entry()
-            && *first.key() < below
-        {
-            let record = &mut responses.records[first.remove().record];
+        while let Some(first) = responses.kept.pop_front_if(|first| first.request < below) {
+            let record = &mut responses.records[first.record];
             record.kept -= 1;
             if record.kept == 0 {
                 deleted.push(record.key.clone());
@@ -125,7 +129,8 @@ impl<'a> ResponseCache<'a> {
         let record = responses.records.len() - 1;
         responses.records[record].kept += 1;
         let bytes = cached.response.bytes();
-        responses.kept.insert(request, KeptResponse { record, bytes, new: Some(cached) });
+        let position = responses.kept.partition_point(|kept| kept.request < request);
+        responses.kept.insert(position, KeptResponse { request, record, bytes, new: Some(cached) });
         self.deleted.append(&mut deleted);
         Ok(())
     }
@@ -154,7 +159,7 @@ impl<'a> ResponseCache<'a> {
         self.deleted.into_iter().for_each(|key| writes.delete(key));
         for (session, responses) in self.sessions {
             let new = responses.kept.into_iter();
-            let new = new.filter_map(|(request, kept)| Some((request, kept.new?)));
+            let new = new.filter_map(|kept| Some((kept.request, kept.new?)));
             if self.shares_records {
                 let new = SharedResponses(new.collect());
                 if !new.0.is_empty() {
@@ -175,14 +180,16 @@ impl<'a> ResponseCache<'a> {
         session: SessionId,
         progress: &SessionProgress,
     ) -> Result<&mut SessionResponses, Fault> {
-        if !self.sessions.contains_key(&session) {
-            let mut responses = SessionResponses::default();
-            if progress.cached_responses > 0 {
-                responses.read(self.base, session, progress.lowest_pending)?;
+        Ok(match self.sessions.entry(session) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let mut responses = SessionResponses::default();
+                if progress.cached_responses > 0 {
+                    responses.read(self.base, session, progress.lowest_pending)?;
+                }
+                entry.insert(responses)
             }
-            self.sessions.insert(session, responses);
-        }
-        Ok(self.sessions.entry(session).or_default())
+        })
     }
 }
 
@@ -199,6 +206,7 @@ impl SessionResponses {
             result = self.add_record(key, value, lowest_pending);
             if result.is_ok() { Visit::More } else { Visit::Stop }
         })?;
+        self.kept.make_contiguous().sort_unstable_by_key(|kept| kept.request);
         result
     }
 
@@ -219,7 +227,7 @@ impl SessionResponses {
         sizes.retain(|(request, _)| *request >= lowest_pending);
         let record = self.records.len();
         self.records.push(ResponseRecord { key: key.to_vec(), kept: sizes.len() as u32 });
-        let kept = |(request, bytes)| (request, KeptResponse { record, bytes, new: None });
+        let kept = |(request, bytes)| KeptResponse { request, record, bytes, new: None };
         self.kept.extend(sizes.into_iter().map(kept));
         Ok(())
     }

@@ -94,10 +94,15 @@ impl Memtable {
         self.map().get(key)?.at(at).cloned()
     }
 
-    /// Returns true if there is a write between the bounds, in any version. The bounds must not be
-    /// inverted.
-    pub(super) fn touches(&self, bounds: (Bound<&[u8]>, Bound<&[u8]>)) -> bool {
-        self.map().range::<[u8], _>(bounds).next().is_some()
+    /// Returns true if there is a write in `[start, end)`, in any version.
+    pub(super) fn touches(&self, start: &[u8], end: Option<&[u8]>) -> bool {
+        let map = self.map();
+        // A search compares about thirty keys, so try the last key first.
+        if map.last_key_value().is_none_or(|(last, _)| last.as_slice() < start) {
+            return false;
+        }
+        let next = map.range::<[u8], _>((Bound::Included(start), Bound::Unbounded)).next();
+        next.is_some_and(|(key, _)| end.is_none_or(|end| key.as_slice() < end))
     }
 
     /// Visits the newest write of each key, in key order. Stops at the first error.

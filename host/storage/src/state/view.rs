@@ -86,6 +86,12 @@ impl StateView for AppliedView {
         order: Order,
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<(), Fault> {
+        // Many scans find nothing, such as those for the watchers of a key.
+        if self.layers.base.is_known_empty(start, end)
+            && !self.layers.memtables().any(|memtable| memtable.touches(start, end))
+        {
+            return Ok(());
+        }
         let mut rest =
             RestOfScan { start: start.to_vec(), end: end.map(<[u8]>::to_vec), order, last: None };
         while self.scan_to_tombstones(&mut rest, visit)? {}
@@ -251,7 +257,7 @@ impl<'a> Merge<'a> {
     ) -> Result<Self, Fault> {
         let bounds = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
         let mut heads = Vec::with_capacity(3);
-        for memtable in view.layers.memtables().filter(|memtable| memtable.touches(bounds)) {
+        for memtable in view.layers.memtables().filter(|memtable| memtable.touches(start, end)) {
             let (start, end) = (bounds.0.map(<[u8]>::to_vec), bounds.1.map(<[u8]>::to_vec));
             let range = MemtableRange::new(memtable, view.version, order, start, end);
             heads.push(Head::first(Source::Memtable(range))?);
