@@ -20,11 +20,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::stream::{self, BoxStream, FuturesUnordered};
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::BoxFuture;
 use quorate_zmtp::{AddressCounts, RateLimit};
@@ -248,9 +249,13 @@ impl Link for TcpLink {
             accepted.map_err(|refused| refusal(&address, refused))?;
             let Connection { reader, writer } = connection;
             // Send and receive at the same time, so that neither side blocks the other.
-            let sending = stream::once(send_all(writer, frames))
-                .filter_map(|sent| std::future::ready(sent.err().map(Err)));
-            let answers = stream::select(sending, receive_all(reader)).map(move |received| {
+            let mut sending = Box::pin(send_all(writer, frames).fuse());
+            let mut receiving = receive_all(reader).boxed();
+            let answers = stream::poll_fn(move |context| match sending.poll_unpin(context) {
+                Poll::Ready(Err(error)) => Poll::Ready(Some(Err(error))),
+                _ => receiving.poll_next_unpin(context),
+            });
+            let answers = answers.map(move |received| {
                 let received = received.map_err(|error| link_error(&address, &error))?;
                 received.map_err(|refused| refusal(&address, refused))
             });

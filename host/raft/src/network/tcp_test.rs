@@ -122,6 +122,16 @@ async fn streams_are_answered_in_order_and_end_with_their_input() {
 }
 
 #[tokio::test]
+async fn idle_stream_ends_with_its_peer() {
+    let transport = TcpTransport::new(Driver::node().unwrap(), None);
+    let server = Server::start("127.0.0.1:0");
+    let frames = stream::iter([Bytes::from("open")]).chain(stream::pending());
+    let mut answers = link(&transport, &server).stream(frames.boxed()).await.unwrap();
+    server.stop().await;
+    assert_eq!(answers.next().await, None);
+}
+
+#[tokio::test]
 async fn nodes_with_tls_refuse_others() {
     let authority = Authority::new();
     let server = Server::start_with("127.0.0.1:0", certificate(&authority, 1));
