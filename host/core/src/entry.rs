@@ -198,6 +198,20 @@ impl Entry {
         input.finish()?;
         Ok(Self { time_us, seed, operations })
     }
+
+    /// Returns true if an encoded entry may activate a module. Decodes only its first operation, because
+    /// such an operation must be alone.
+    pub fn may_activate_module(bytes: &[u8]) -> bool {
+        /// Format, time, seed and number of operations.
+        const HEADER_BYTES: usize = 1 + 8 + 16 + 4;
+        let operations = bytes.get(HEADER_BYTES..).unwrap_or_default();
+        matches!(
+            Operation::decode(&mut RecordReader::new(operations)),
+            Ok(Operation::Activate { .. }
+                | Operation::MigrationStep { .. }
+                | Operation::Reinstall { .. })
+        )
+    }
 }
 
 impl Operation {

@@ -9,8 +9,9 @@ use quorate_client::{CurveTransport, NodeConnection, Transport, TransportError, 
 use quorate_gateway::query_runner::Queries;
 use quorate_protocol::v2::ClientMessage;
 use quorate_raft::Consensus;
+use quorate_raft::machine::ApplyStatus;
 use quorate_runtime::drive::Driver;
-use quorate_storage::state::StateStore;
+use quorate_storage::state::{AppliedView, StateStore};
 
 /// Returns the key of the cluster, which changes when an operator replaces it.
 pub type ClusterKey = Arc<dyn Fn() -> Option<SecretKey> + Send + Sync>;
@@ -23,6 +24,7 @@ pub struct Cluster {
     /// Converts between JSON and payloads, and answers stale queries.
     pub queries: Queries,
     pub state: StateStore,
+    pub apply_status: Arc<ApplyStatus>,
     /// `None` if connections are not encrypted.
     pub key: Option<ClusterKey>,
 }
@@ -34,6 +36,13 @@ impl fmt::Debug for Cluster {
 }
 
 impl Cluster {
+    /// Returns a view of the data that has the same active module as the leader, unless this node is far
+    /// behind.
+    pub(crate) async fn view_with_newest_module(&self) -> Arc<AppliedView> {
+        self.apply_status.wait_for_activation().await;
+        self.state.view()
+    }
+
     /// Returns the client address of the leader, if this node knows it.
     pub(crate) fn leader(&self) -> Option<String> {
         let leader = self.consensus.leadership().leader?;

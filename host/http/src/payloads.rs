@@ -60,7 +60,7 @@ impl Cluster {
         &self,
         request: &RequestJson,
     ) -> Result<(ModuleHash, Vec<u8>), EncodeError> {
-        let view: Arc<dyn StateView> = self.state.view();
+        let view: Arc<dyn StateView> = self.view_with_newest_module().await;
         let (queries, RequestJson { kind, json, .. }) = (self.queries.clone(), request.clone());
         let converted = self.driver.blocking(move || {
             let module = query::active_module(&*view)?.ok_or(ConversionError::NoModule)?;
@@ -91,7 +91,7 @@ impl Cluster {
         payload: Vec<u8>,
         index: Option<u64>,
     ) -> Result<String, ConversionError> {
-        let view = self.state.view();
+        let view = self.view_with_newest_module().await;
         // This node may not have applied the entry yet. Then the module is still the active one, except
         // for a repeated command just after an upgrade.
         let index = index.filter(|index| *index <= view.applied_index());

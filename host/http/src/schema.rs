@@ -24,7 +24,7 @@ pub(crate) async fn openapi(State(api): State<Arc<Api>>) -> Result<Json<Value>, 
 
 async fn of_active_module(api: &Api) -> Result<Schema, Problem> {
     let cluster = &api.started()?.cluster;
-    let view = cluster.state.view();
+    let view = cluster.view_with_newest_module().await;
     let schema = cluster.driver.blocking(move || stored_schema(&*view, None)).await;
     let schema = schema.map_err(|fault| {
         let title = "the node cannot read its data";

@@ -291,6 +291,7 @@ impl Node {
                 consensus: group.consensus().clone(),
                 queries: group.queries().clone(),
                 state: group.state().clone(),
+                apply_status: Arc::clone(group.apply_status()),
                 key: cluster_key,
             });
             server

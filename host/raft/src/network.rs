@@ -56,6 +56,9 @@ pub trait Link: fmt::Debug + Send + Sync {
     fn call(&self, lane: Lane, frame: Bytes) -> BoxFuture<'static, Result<Bytes, LinkError>>;
 
     /// Opens a stream of appends on its own connection. Answers have the order of the frames.
+    ///
+    /// A link must not poll `frames` on another thread while the caller handles an answer. The list in
+    /// `unanswered.rs` would then differ from that of openraft.
     fn stream(
         &self,
         frames: BoxStream<'static, Bytes>,

@@ -13,9 +13,11 @@ use memory::{
     ClientConnection, Cluster, Host, ModuleFaults, NODES, NodeSetup, delete, done, get, set, value,
     wait_until,
 };
+use openraft::raft::AppendEntriesRequest;
 use quorate_protocol::v2::Outcome;
+use quorate_raft::encoding::{to_raft_entry, to_raft_vote};
 use quorate_raft::network::Caller;
-use quorate_raft::rpc::{Envelope, Kind};
+use quorate_raft::rpc::{self, Envelope, Kind};
 use quorate_runtime::drive::Driver;
 use quorate_storage::disk::Disk;
 use quorate_storage::memory_disk::MemoryDisk;
@@ -175,7 +177,15 @@ async fn follower_with_full_memtables_takes_no_entries_but_votes() {
         to: slow.group.local_node().name(),
         kind: Kind::AppendStream,
     };
-    let frames = futures::stream::iter([header.encode(&[]), vec![0; 10].into()]);
+    let first =
+        leader.group.log().read_piece(leader.first_entry()..u64::MAX).await.unwrap().remove(0);
+    let append = rpc::encode_append(&AppendEntriesRequest {
+        vote: to_raft_vote(leader.group.log().vote().unwrap()),
+        prev_log_id: None,
+        leader_commit: None,
+        entries: vec![to_raft_entry(first).unwrap()],
+    });
+    let frames = futures::stream::iter([header.encode(&[]), append]);
     let frames = frames.chain(futures::stream::pending());
     let began = tokio::time::Instant::now();
     let mut responses =

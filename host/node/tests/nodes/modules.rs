@@ -92,6 +92,16 @@ impl Counter {
 }
 
 #[tokio::test(start_paused = true)]
+async fn followers_can_wait_for_the_module_that_the_leader_has_activated() {
+    let cluster = tally_cluster().await;
+    let follower = &cluster.hosts[&cluster.follower(cluster.leader().await)];
+    let activated = deploy(&at_leader(&cluster).await, &Tally::second()).await.unwrap();
+    assert_ne!(active_module(follower), activated.hash);
+    follower.group.apply_status().wait_for_activation().await;
+    assert_eq!(active_module(follower), activated.hash);
+}
+
+#[tokio::test(start_paused = true)]
 async fn all_nodes_activate_a_compiled_module_at_the_same_index() {
     let cluster = tally_cluster().await;
     let mut counter = Counter::start(&cluster).await;

@@ -2,12 +2,15 @@
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use openraft::entry::EntryPayload;
 use quorate_core::state::Fault;
 use quorate_storage::state::StateStore;
 use tokio::sync::watch;
 
 use super::consistency_checks::{ConsistencyChecks, Digest};
+use crate::types::Entry;
 
 /// Shared by the apply thread, which updates it, and the rest of the node.
 #[derive(Debug)]
@@ -16,18 +19,23 @@ pub struct ApplyStatus {
     /// they run.
     hashes: Mutex<VecDeque<(u64, [u8; 32])>>,
     applied: watch::Sender<u64>,
+    /// Index of the newest entry from a leader that may activate a module.
+    activation: Mutex<Option<u64>>,
     migration_step: watch::Sender<Option<u32>>,
     consistency_checks: ConsistencyChecks,
     first_module_refusal: Mutex<Option<String>>,
 }
 
 const HASHES_MAX: usize = 4096;
+/// Time to wait for an entry. A healthy follower applies it a few milliseconds after the leader.
+const APPLY_WAIT_MAX: Duration = Duration::from_millis(200);
 
 impl Default for ApplyStatus {
     fn default() -> Self {
         Self {
             hashes: Mutex::default(),
             applied: watch::Sender::new(0),
+            activation: Mutex::default(),
             migration_step: watch::Sender::new(None),
             consistency_checks: ConsistencyChecks::default(),
             first_module_refusal: Mutex::default(),
@@ -75,6 +83,34 @@ impl ApplyStatus {
     /// available.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
+    }
+
+    /// Waits until the entry at `index` is applied, but at most 200 ms. Cancel-safe.
+    pub async fn wait_briefly_for(&self, index: u64) {
+        let mut applied = self.applied();
+        let _ = tokio::time::timeout(APPLY_WAIT_MAX, applied.wait_for(|applied| *applied >= index))
+            .await;
+    }
+
+    /// Waits briefly if this follower has received the activation of a module, and not applied it yet. The
+    /// leader may run the new module already, so call this before converting a payload. Cancel-safe.
+    pub async fn wait_for_activation(&self) {
+        let Some(index) = *lock(&self.activation) else { return };
+        self.wait_briefly_for(index).await;
+    }
+
+    /// Looks for activations among entries from a leader.
+    pub(crate) fn note_received(&self, entries: &[Entry]) {
+        let mut activation = lock(&self.activation);
+        for entry in entries {
+            // A new leader may overwrite the activation.
+            activation.take_if(|index| entry.log_id.index <= *index);
+            if let EntryPayload::Normal(bytes) = &entry.payload
+                && quorate_core::entry::Entry::may_activate_module(&bytes.0)
+            {
+                *activation = Some(entry.log_id.index);
+            }
+        }
     }
 
     /// Records the last applied entry, after its hash.

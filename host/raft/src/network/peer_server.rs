@@ -286,7 +286,7 @@ impl PeerService {
 
     /// Begins to receive a snapshot, or continues an interrupted transfer.
     async fn begin_snapshot(&self, begin: SnapshotBegin) -> Result<Bytes, Refused> {
-        if let Some(vote) = self.higher_vote(&begin) {
+        if let Some(vote) = self.higher_vote(&begin).await? {
             return Ok(SnapshotAnswer::Vote(vote).encode());
         }
         let mut transfers = self.transfers.lock().await;
@@ -309,10 +309,11 @@ impl PeerService {
 
     /// Returns this node's vote if it is for a later leader. An old leader must not disturb a
     /// transfer of its successor.
-    fn higher_vote(&self, begin: &SnapshotBegin) -> Option<Vote> {
-        let metrics = self.deps.raft.metrics();
-        let own = metrics.borrow_watched().vote;
-        (own > begin.vote).then_some(own)
+    async fn higher_vote(&self, begin: &SnapshotBegin) -> Result<Option<Vote>, Refused> {
+        // The metrics may have an older vote, and the caller takes its own vote as proof that it leads.
+        let own =
+            self.deps.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(refused)?;
+        Ok((own > begin.vote).then_some(own))
     }
 
     async fn take_chunk(&self, body: &Bytes) -> Result<Bytes, Refused> {
@@ -354,7 +355,7 @@ impl PeerService {
     /// Builds the new state file and compiles its module, and only then tells openraft. This
     /// continues if the connection breaks. The leader's next call then returns at once.
     async fn install(&self, begin: SnapshotBegin) -> Result<Bytes, Refused> {
-        if let Some(vote) = self.higher_vote(&begin) {
+        if let Some(vote) = self.higher_vote(&begin).await? {
             return Ok(SnapshotAnswer::Vote(vote).encode());
         }
         let (answer, answered) = oneshot::channel();
@@ -475,8 +476,13 @@ impl PeerService {
                 let service = Arc::clone(&self);
                 received.inc_by(body.len() as u64);
                 async move {
-                    service.hold().await?;
-                    rpc::decode_append(&body).map_err(refused)
+                    let append = rpc::decode_append(&body).map_err(refused)?;
+                    // The leader may need the answer to an empty append to commit earlier entries.
+                    if !append.entries.is_empty() {
+                        service.deps.apply_status.note_received(&append.entries);
+                        service.hold().await?;
+                    }
+                    Ok(append)
                 }
             })
             .map(|request: Result<_, Refused>| {

@@ -1,7 +1,6 @@
 //! `/v1/payloads/convert`: converts payloads to JSON and back. The active module does the work.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Json;
 use axum::body::Bytes;
@@ -12,14 +11,9 @@ use quorate_core::state::StateView;
 use quorate_gateway::query_runner::{ConversionError, Queries};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use tokio::time::timeout;
 
 use super::{AdminState, BODY_BYTES_MAX, HttpError};
 use crate::text::{self, hex, unhex};
-
-/// Time to wait for the entry of a payload. A client gets its response a few milliseconds before the
-/// followers apply the entry.
-const APPLY_WAIT_MAX: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -91,10 +85,8 @@ pub(super) async fn convert(
         }
         Conversion::ToJson { kind, payload, index } => {
             if let (Some(index), Ok(group)) = (index, admin.group()) {
-                let mut applied = group.apply_status().applied();
-                // After a timeout, the conversion reports that this node is behind.
-                let _ =
-                    timeout(APPLY_WAIT_MAX, applied.wait_for(|applied| *applied >= index)).await;
+                // A client gets its response before the followers apply the entry.
+                group.apply_status().wait_briefly_for(index).await;
             }
             let json = run(&admin, move |queries, view, applied| match index {
                 Some(index) if index > applied => Err(ConversionError::Behind(index)),
@@ -142,6 +134,7 @@ async fn run<T: Send + 'static>(
 ) -> Result<T, HttpError> {
     // Clients wait for a module in the same way while the node starts.
     let group = admin.group().map_err(|_| ConversionError::NoModule)?;
+    group.apply_status().wait_for_activation().await;
     let queries = group.queries().clone();
     let view = group.state().view();
     let applied = view.applied_index();
