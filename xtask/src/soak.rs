@@ -121,14 +121,17 @@ fn run_test(test: &SoakTest, seed: u32) -> Result<()> {
         .stdin(Stdio::null());
     let output = command.output().with_context(|| format!("run {command:?}"))?;
     let seconds = began.elapsed().as_secs();
+    let stderr = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
-        println!("{seconds:>5} s  ok      {}", test.name);
+        match stderr.lines().find_map(|line| line.strip_prefix("SKIPPED: ")) {
+            Some(reason) => println!("{seconds:>5} s  SKIPPED {}: {reason}", test.name),
+            None => println!("{seconds:>5} s  ok      {}", test.name),
+        }
         return Ok(());
     }
     bail!(
-        "{seconds:>5} s  FAILED  {}\n{}{}to repeat it: QUORATE_SEED={seed} {command:?}",
+        "{seconds:>5} s  FAILED  {}\n{}{stderr}to repeat it: QUORATE_SEED={seed} {command:?}",
         test.name,
         String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
     )
 }
