@@ -13,21 +13,33 @@ const WINDOW: Duration = Duration::from_secs(1);
 /// lines.
 #[derive(Debug)]
 pub struct RateLimit {
-    per_second: u64,
-    window: Mutex<Window>,
+    /// Costs are times: an event costs the time in which the rate allows it.
+    cost_min: Duration,
+    burst: Duration,
+    refill_interval: Duration,
+    usage: Mutex<Usage>,
 }
 
 #[derive(Debug)]
-struct Window {
-    start: Instant,
-    events: u64,
+struct Usage {
+    refilled_at: Instant,
+    used: Duration,
+    refused: u64,
 }
 
 impl RateLimit {
-    /// Admits `per_second` events from `now` on.
+    /// Admits `per_second` events in each window of one second. Panics if `per_second` is 0.
     #[must_use]
     pub fn new(per_second: u64, now: Instant) -> Self {
-        Self { per_second, window: Mutex::new(Window { start: now, events: 0 }) }
+        Self { refill_interval: WINDOW, ..Self::with_burst(per_second, WINDOW, now) }
+    }
+
+    /// Admits the events of `burst` at once, and then one by one. Panics if `per_second` is 0.
+    #[must_use]
+    pub fn with_burst(per_second: u64, burst: Duration, now: Instant) -> Self {
+        let cost_min = Duration::from_nanos(1_000_000_000_u64.div_ceil(per_second));
+        let usage = Mutex::new(Usage { refilled_at: now, used: Duration::ZERO, refused: 0 });
+        Self { cost_min, burst, refill_interval: Duration::ZERO, usage }
     }
 
     /// Admits the lines in the log that untrusted peers can cause: ten per second.
@@ -36,17 +48,25 @@ impl RateLimit {
         Self::new(10, now)
     }
 
-    /// Returns the number of events that were refused in the second before, or `None` if this event
-    /// is refused.
+    /// Returns `None` if this event is refused, or else the number refused since the last admission.
     pub fn admit(&self, now: Instant) -> Option<u64> {
-        let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut refused = 0;
-        if now.saturating_duration_since(window.start) >= WINDOW {
-            refused = window.events.saturating_sub(self.per_second);
-            *window = Window { start: now, events: 0 };
+        self.admit_with_cost(self.cost_min, now)
+    }
+
+    /// Works like [`Self::admit`], for an event that may cost more than others.
+    pub fn admit_with_cost(&self, cost: Duration, now: Instant) -> Option<u64> {
+        let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let elapsed = now.saturating_duration_since(usage.refilled_at);
+        if elapsed >= self.refill_interval {
+            usage.refilled_at += elapsed;
+            usage.used = usage.used.saturating_sub(elapsed);
         }
-        window.events += 1;
-        (window.events <= self.per_second).then_some(refused)
+        if usage.used >= self.burst {
+            usage.refused += 1;
+            return None;
+        }
+        usage.used += cost.max(self.cost_min);
+        Some(std::mem::take(&mut usage.refused))
     }
 }
 

@@ -1,10 +1,10 @@
 //! Limits how much modules can write to the log of a node.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink};
-use quorate_runtime::drive::{Driver, Instant};
+use quorate_runtime::drive::Driver;
+use quorate_zmtp::RateLimit;
 
 use crate::modules::ModuleLog;
 
@@ -20,40 +20,14 @@ pub(super) struct ModuleLogLimiter<D> {
     sink: D,
     /// Gets all diagnostics. It has its own limit.
     module_log: ModuleLog,
-    budget: Mutex<Budget>,
-}
-
-#[derive(Debug)]
-struct Budget {
-    /// The diagnostics that have passed use up the rate until this time.
-    used_until: Instant,
-    dropped: u64,
+    limit: RateLimit,
 }
 
 impl<D: DiagnosticSink> ModuleLogLimiter<D> {
     pub(super) fn new(driver: Driver, sink: D, module_log: ModuleLog) -> Self {
-        let budget = Budget { used_until: driver.now(), dropped: 0 };
-        Self { driver, sink, module_log, budget: Mutex::new(budget) }
+        let limit = RateLimit::with_burst(LINES_PER_SECOND, BURST, driver.now());
+        Self { driver, sink, module_log, limit }
     }
-
-    /// Returns `None` if a diagnostic must be dropped, or else the number dropped before it.
-    fn admit(&self, bytes: usize) -> Option<u64> {
-        let now = self.driver.now();
-        let mut budget = self.budget.lock().unwrap_or_else(PoisonError::into_inner);
-        let used_until = budget.used_until.max(now);
-        if used_until.saturating_duration_since(now) >= BURST {
-            budget.dropped += 1;
-            return None;
-        }
-        budget.used_until = used_until + time_for(bytes);
-        Some(std::mem::take(&mut budget.dropped))
-    }
-}
-
-/// Returns the time in which the rate allows one line of this length.
-fn time_for(bytes: usize) -> Duration {
-    let line = Duration::from_secs(1) / LINES_PER_SECOND as u32;
-    line.max(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND as f64))
 }
 
 fn length(diagnostic: &Diagnostic) -> usize {
@@ -68,7 +42,8 @@ fn length(diagnostic: &Diagnostic) -> usize {
 impl<D: DiagnosticSink> DiagnosticSink for ModuleLogLimiter<D> {
     fn report(&self, origin: DiagnosticOrigin, diagnostic: Diagnostic) {
         self.module_log.report(origin, diagnostic.clone());
-        let Some(dropped) = self.admit(length(&diagnostic)) else {
+        let cost = Duration::from_secs_f64(length(&diagnostic) as f64 / BYTES_PER_SECOND as f64);
+        let Some(dropped) = self.limit.admit_with_cost(cost, self.driver.now()) else {
             return;
         };
         if dropped > 0 {
@@ -82,7 +57,7 @@ impl<D: DiagnosticSink> DiagnosticSink for ModuleLogLimiter<D> {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
 
-    use std::sync::Arc;
+    use std::sync::{Arc, Mutex};
 
     use quorate_core::module::ModuleHash;
 
@@ -115,7 +90,7 @@ mod tests {
         driver.sleep(Duration::from_secs(1)).await;
         (0..10_000).for_each(|_| log_line(&limiter, 10));
         assert_eq!(count(), LINES_PER_SECOND * (BURST.as_secs() + 1));
-        assert_eq!(limiter.budget.lock().unwrap().dropped, 10_000 - LINES_PER_SECOND);
+        assert_eq!(limiter.limit.admit(driver.now() + BURST), Some(10_000 - LINES_PER_SECOND));
     }
 
     #[tokio::test(start_paused = true)]
