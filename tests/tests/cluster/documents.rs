@@ -13,6 +13,11 @@ fn documents(folder: &Path) -> Vec<PathBuf> {
     files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
 }
 
+/// Returns the pages of the book.
+fn pages() -> Vec<PathBuf> {
+    ["docs", "docs/errors"].map(|folder| documents(&root().join(folder))).concat()
+}
+
 /// Returns the relative links of a document, without the section after `#`.
 fn links(text: &str) -> Vec<&str> {
     let links = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
@@ -24,8 +29,8 @@ fn summary_lists_every_page() {
     let docs = root().join("docs");
     let summary = fs::read_to_string(docs.join("SUMMARY.md")).unwrap();
     let listed = links(&summary);
-    for page in documents(&docs) {
-        let name = page.file_name().unwrap().to_str().unwrap();
+    for page in pages() {
+        let name = page.strip_prefix(&docs).unwrap().to_str().unwrap();
         assert!(name == "SUMMARY.md" || listed.contains(&name), "SUMMARY.md lacks {name}");
     }
 }
@@ -33,8 +38,7 @@ fn summary_lists_every_page() {
 #[test]
 fn links_lead_to_existing_files() {
     let root = root();
-    let folders = ["docs", "docs/errors"].map(|folder| documents(&root.join(folder)));
-    let mut documents = folders.concat();
+    let mut documents = pages();
     documents.extend(["README.md", "ARCHITECTURE.md", "CHANGELOG.md"].map(|name| root.join(name)));
     for document in documents {
         let text = fs::read_to_string(&document).unwrap();
