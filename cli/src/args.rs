@@ -313,7 +313,7 @@ Examples:
     Lead(NodeArgs),
     /// Keep a node from leading, until it restarts
     #[command(after_help = "\
-If the node leads, it hands over to another one. It leads again only if no other node can.
+If the node leads, it transfers leadership. It leads again only if no other node can.
 
 Examples:
   quorate cluster drain 3

@@ -29,9 +29,10 @@ pub(crate) fn load(options: &GlobalArgs) -> Result<(), Box<CliError>> {
             "--identity, or QUORATE_IDENTITY, names a folder that `quorate identity` has made",
         )
     })?;
-    let tls = match folder.join(quorate_node::identity::CERTIFICATE).exists() {
-        true => Some(read_tls(folder)?),
-        false => None,
+    let tls = if folder.join(quorate_node::identity::CERTIFICATE).exists() {
+        Some(read_tls(folder)?)
+    } else {
+        None
     };
     let _ = IDENTITY.set(Identity { folder: folder.clone(), transport, tls });
     Ok(())

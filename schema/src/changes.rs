@@ -297,9 +297,12 @@ mod tests {
 
     /// Returns the changes if the type of the commands, or else of the answers, changes like this.
     fn changes(is_command: bool, old: &Value, new: &Value) -> Vec<String> {
-        let of = |ty: &Value| match is_command {
-            true => schema(ty.clone(), json!({ "type": "null" })),
-            false => schema(json!({ "type": "null" }), ty.clone()),
+        let of = |ty: &Value| {
+            if is_command {
+                schema(ty.clone(), json!({ "type": "null" }))
+            } else {
+                schema(json!({ "type": "null" }), ty.clone())
+            }
         };
         let changes = of(old).changes_to(&of(new));
         let words =

@@ -163,9 +163,10 @@ fn integer(schema: &Map<String, Value>) -> Type {
     };
     // `isize` and `usize` have no number.
     let bits: u32 = bits.parse().unwrap_or(64).clamp(1, 126);
-    let (min, max) = match is_signed {
-        true => (-(1_i128 << (bits - 1)), (1_i128 << (bits - 1)) - 1),
-        false => (0, (1_i128 << bits) - 1),
+    let (min, max) = if is_signed {
+        (-(1_i128 << (bits - 1)), (1_i128 << (bits - 1)) - 1)
+    } else {
+        (0, (1_i128 << bits) - 1)
     };
     let bound = |name| {
         let number = schema.get(name)?;

@@ -109,9 +109,12 @@ pub(crate) async fn drain(args: &DrainArgs, options: &GlobalArgs) -> Result<Exit
             format!("node {node} does not answer at {}: {error}", member.admin),
         ),
     })?;
-    let text = |drain: &Drain| match drain.drained {
-        true => format!("node {node} does not lead, until it restarts or `--off`"),
-        false => format!("node {node} can lead again"),
+    let text = |drain: &Drain| {
+        if drain.drained {
+            format!("node {node} does not lead, until it restarts or `--off`")
+        } else {
+            format!("node {node} can lead again")
+        }
     };
     print_result(&drained, text, options)
 }

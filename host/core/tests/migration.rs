@@ -298,9 +298,10 @@ fn undo_of_a_large_migration_takes_several_entries() {
             }
         }
         assert_eq!(entries, 3);
-        match fails {
-            true => assert_eq!(comparable_state(&machine), before),
-            false => assert_eq!(machine.value(b"key/009999").unwrap(), b"newer"),
+        if fails {
+            assert_eq!(comparable_state(&machine), before);
+        } else {
+            assert_eq!(machine.value(b"key/009999").unwrap(), b"newer");
         }
     }
 }
@@ -349,10 +350,7 @@ fn scanned(
     let (start, end) = ([&[0x40], start].concat(), [&[0x40], end].concat());
     let mut visit = |key: &[u8], value: &Value| {
         found.push((key[1..].to_vec(), value.to_vec()));
-        match found.len() < limit {
-            true => Visit::More,
-            false => Visit::Stop,
-        }
+        if found.len() < limit { Visit::More } else { Visit::Stop }
     };
     state.scan(&start, Some(&end), order, &mut visit).unwrap();
     found
@@ -493,10 +491,7 @@ fn size_of_the_cursor_is_limited() {
         let first = Machine::first_module();
         let result = machine.one(activate(Some(&first), &code));
         let failed = NotActivated::Failed(Response::Trapped(Trap::ResponseLimit));
-        let expected = match is_taken {
-            true => stepped(1),
-            false => OperationResult::NotActivated(failed),
-        };
+        let expected = if is_taken { stepped(1) } else { OperationResult::NotActivated(failed) };
         assert_eq!(result, expected);
     }
 }

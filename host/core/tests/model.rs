@@ -176,10 +176,7 @@ impl Model {
 
     fn check_session(&self, session: u8, generation: u64) -> Result<&Session, Refusal> {
         let found = self.sessions.get(&session).ok_or(Refusal::NoSession)?;
-        match found.generation == generation {
-            true => Ok(found),
-            false => Err(Refusal::Fenced),
-        }
+        if found.generation == generation { Ok(found) } else { Err(Refusal::Fenced) }
     }
 
     fn close(&mut self, session: u8, generation: u64) -> OperationResult {
@@ -420,10 +417,7 @@ impl Model {
     fn call_hook_now(&mut self, session: Option<u8>, event: &Event<'_>) -> bool {
         let is_over = self.fuel > 4 * self.limits.module.fuel_per_command
             || self.responses > 4 * self.limits.module.response_bytes_max;
-        let changes = match is_over {
-            true => None,
-            false => self.call(session, event).1,
-        };
+        let changes = if is_over { None } else { self.call(session, event).1 };
         let is_success = changes.is_some();
         match changes {
             Some(changes) => self.commit(session, changes),

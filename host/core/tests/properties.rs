@@ -113,9 +113,10 @@ impl Clients {
         };
         match intent {
             Intent::Create { session, key, is_consecutive } => {
-                let numbering = match is_consecutive {
-                    true => RequestNumbering::Consecutive,
-                    false => RequestNumbering::Any,
+                let numbering = if *is_consecutive {
+                    RequestNumbering::Consecutive
+                } else {
+                    RequestNumbering::Any
                 };
                 create_as(*session, numbering, [*key; 16], &[])
             }

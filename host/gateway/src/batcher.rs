@@ -279,7 +279,7 @@ mod tests {
         QueuedOperation { operation, requester: Requester::Acknowledgement { session } }
     }
 
-    fn checkpoint() -> QueuedOperation {
+    fn consistency_check() -> QueuedOperation {
         let operation = Operation::ConsistencyCheck { start: Vec::new(), end: Vec::new() };
         QueuedOperation { operation, requester: Requester::Nobody }
     }
@@ -312,7 +312,7 @@ mod tests {
 
     #[test]
     fn some_operations_are_alone_in_their_entry() {
-        let operations = [command(1), checkpoint(), checkpoint(), command(1)];
+        let operations = [command(1), consistency_check(), consistency_check(), command(1)];
         let mut batcher = batcher(operations.map(|operation| (1, operation)));
         assert_eq!(entries(&mut batcher), [1, 1, 1, 1]);
     }

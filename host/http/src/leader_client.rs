@@ -61,15 +61,15 @@ pub(crate) struct LeaderClient {
     connections: Mutex<BTreeMap<(String, String), Arc<Connection>>>,
 }
 
-/// An attempt failed, and another one may succeed.
-struct Failure {
+/// Another attempt may succeed.
+struct FailedAttempt {
     may_be_applied: bool,
     reason: String,
     /// Pause that the node asked for.
     pause: Duration,
 }
 
-impl Failure {
+impl FailedAttempt {
     fn not_sent(reason: impl ToString) -> Self {
         Self { may_be_applied: false, reason: reason.to_string(), pause: Duration::ZERO }
     }
@@ -103,7 +103,7 @@ impl LeaderClient {
                     Ok((module, payload)) => {
                         Ok(self.attempt(client, make_message(module, payload)).await)
                     }
-                    Err(EncodeError::NotNow(reason)) => Ok(Err(Failure::not_sent(reason))),
+                    Err(EncodeError::NotNow(reason)) => Ok(Err(FailedAttempt::not_sent(reason))),
                     Err(EncodeError::Refused(problem)) => Err(problem),
                 }
             };
@@ -115,7 +115,7 @@ impl LeaderClient {
                 }
                 Ok(Err(problem)) => return Err(RequestError::Refused(problem)),
                 // The attempt may have been sent.
-                Err(_) => Failure::lost("the leader does not answer"),
+                Err(_) => FailedAttempt::lost("the leader does not answer"),
             };
             may_be_applied |= failure.may_be_applied;
             let next = pause.max(failure.pause);
@@ -131,9 +131,9 @@ impl LeaderClient {
         &self,
         client: Option<&str>,
         message: Message,
-    ) -> Result<LeaderAnswer, Failure> {
+    ) -> Result<LeaderAnswer, FailedAttempt> {
         let leader = self.cluster.leader();
-        let leader = leader.ok_or_else(|| Failure::not_sent("the cluster has no leader"))?;
+        let leader = leader.ok_or_else(|| FailedAttempt::not_sent("the cluster has no leader"))?;
         let connection = self.connection(leader, client).await?;
         let answer = connection.ask(message);
         let answer = tokio::select! {
@@ -141,19 +141,19 @@ impl LeaderClient {
             () = self.cluster.driver.sleep(ANSWER_TIME_MAX) => {
                 // Use another connection for the next attempt.
                 connection.waiting().end();
-                return Err(Failure::lost("the leader does not answer"));
+                return Err(FailedAttempt::lost("the leader does not answer"));
             }
         };
         let retry = |reason: &str, pause_ms: u32| {
             let pause = Duration::from_millis(pause_ms.into()).min(PAUSE_MAX);
-            Err(Failure { pause, ..Failure::not_sent(reason) })
+            Err(FailedAttempt { pause, ..FailedAttempt::not_sent(reason) })
         };
         match answer.outcome {
             Outcome::NotLeader { .. } => retry("the leader changes", 0),
             Outcome::Overloaded { retry_after_ms } => retry("the cluster is busy", retry_after_ms),
             Outcome::Migrating => retry("a migration is changing the data", 100),
             Outcome::NoModule => retry("the cluster has no module yet", 100),
-            Outcome::Unknown => Err(Failure::lost("the leader changed during the command")),
+            Outcome::Unknown => Err(FailedAttempt::lost("the leader changed during the command")),
             _ => Ok(answer),
         }
     }
@@ -162,7 +162,7 @@ impl LeaderClient {
         &self,
         leader: String,
         client: Option<&str>,
-    ) -> Result<Arc<Connection>, Failure> {
+    ) -> Result<Arc<Connection>, FailedAttempt> {
         let key = (leader.clone(), client.unwrap_or_default().to_owned());
         {
             let mut connections = self.connections();
@@ -173,9 +173,9 @@ impl LeaderClient {
         }
         let connecting = self.cluster.transport(client).connect(leader);
         let connection = tokio::select! {
-            connection = connecting => connection.map_err(Failure::not_sent)?,
+            connection = connecting => connection.map_err(FailedAttempt::not_sent)?,
             () = self.cluster.driver.sleep(CONNECT_TIME_MAX) => {
-                return Err(Failure::not_sent("cannot connect to the leader"));
+                return Err(FailedAttempt::not_sent("cannot connect to the leader"));
             }
         };
         let connection = Connection::start(connection, &self.cluster.driver);
@@ -238,20 +238,20 @@ impl Connection {
         lock(&self.waiting)
     }
 
-    async fn ask(&self, message: Message) -> Result<LeaderAnswer, Failure> {
+    async fn ask(&self, message: Message) -> Result<LeaderAnswer, FailedAttempt> {
         let (reply, answer) = oneshot::channel();
         let correlation = {
             let mut waiting = self.waiting();
             if waiting.has_ended {
-                return Err(Failure::not_sent("the connection to the leader has ended"));
+                return Err(FailedAttempt::not_sent("the connection to the leader has ended"));
             }
             waiting.last_correlation += 1;
             let correlation = waiting.last_correlation;
             waiting.requests.insert(correlation, reply);
             correlation
         };
-        let frame = message(correlation).encode().map_err(Failure::not_sent)?;
-        let lost = || Failure::lost("the connection to the leader has ended");
+        let frame = message(correlation).encode().map_err(FailedAttempt::not_sent)?;
+        let lost = || FailedAttempt::lost("the connection to the leader has ended");
         self.outgoing.send(frame).await.map_err(|_| lost())?;
         answer.await.map_err(|_| lost())
     }

@@ -62,10 +62,10 @@ async fn main() -> anyhow::Result<()> {
         }
         let applied = driver.now() - started;
         store.flush_memtable().await?;
-        let folded = driver.now() - started;
-        let per_put = folded.as_nanos() / u128::from(count * puts);
+        let flushed = driver.now() - started;
+        let per_put = flushed.as_nanos() / u128::from(count * puts);
         let commit = in_commit.as_nanos() / u128::from(count * puts);
-        println!("{name}: {count} entries applied in {applied:?}, durable in {folded:?}");
+        println!("{name}: {count} entries applied in {applied:?}, durable in {flushed:?}");
         println!("  {per_put} ns per put, {commit} ns of it in commit");
     }
     let started = driver.now();

@@ -182,10 +182,7 @@ fn inline(ty: &Type) -> String {
 fn property(field: &Field) -> String {
     let is_identifier = |char: char| char.is_ascii_alphanumeric() || char == '_';
     let Field { name, ty, is_required, .. } = field;
-    let name = match name.chars().all(is_identifier) {
-        true => name.clone(),
-        false => format!("{name:?}"),
-    };
+    let name = if name.chars().all(is_identifier) { name.clone() } else { format!("{name:?}") };
     format!("{name}{}: {}", if *is_required { "" } else { "?" }, inline(ty))
 }
 
@@ -199,13 +196,10 @@ fn comment(description: Option<&str>, indentation: &str) -> String {
         return String::new();
     };
     let text = description.replace("*/", "* /");
-    match text.contains('\n') {
-        false => format!("{indentation}/** {text} */\n"),
-        true => {
-            let lines = text
-                .lines()
-                .map(|line| format!("{indentation} * {line}").trim_end().to_owned() + "\n");
-            format!("{indentation}/**\n{}{indentation} */\n", lines.collect::<String>())
-        }
+    if !text.contains('\n') {
+        return format!("{indentation}/** {text} */\n");
     }
+    let lines =
+        text.lines().map(|line| format!("{indentation} * {line}").trim_end().to_owned() + "\n");
+    format!("{indentation}/**\n{}{indentation} */\n", lines.collect::<String>())
 }

@@ -25,10 +25,10 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Loader(Arc<Inner>);
+pub struct Loader(Arc<LoaderState>);
 
 #[derive(Debug)]
-struct Inner {
+struct LoaderState {
     driver: Driver,
     state: StateStore,
     modules: Arc<dyn Modules>,
@@ -57,7 +57,7 @@ impl Loader {
     /// Loads the modules of `state` into `modules`. Nothing happens unless [`Loader::run`] is
     /// polled.
     pub fn new(driver: Driver, state: StateStore, modules: Arc<dyn Modules>) -> Self {
-        Self(Arc::new(Inner {
+        Self(Arc::new(LoaderState {
             driver,
             state,
             modules,
@@ -214,7 +214,7 @@ impl Loader {
     }
 }
 
-impl Inner {
+impl LoaderState {
     /// Reads the code of a module, and the active limits. Returns `None` if the module was removed.
     fn read(&self, hash: ModuleHash) -> Result<Option<(Vec<u8>, ModuleLimits)>, Fault> {
         let view = self.state.view();

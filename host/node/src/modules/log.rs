@@ -86,10 +86,10 @@ pub struct LogSelection {
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ModuleLog(Arc<Inner>);
+pub struct ModuleLog(Arc<ModuleLogState>);
 
 #[derive(Debug)]
-struct Inner {
+struct ModuleLogState {
     driver: Driver,
     kept: Mutex<Kept>,
     newest: watch::Sender<u64>,
@@ -104,7 +104,11 @@ struct Kept {
 
 impl ModuleLog {
     pub fn new(driver: Driver) -> Self {
-        Self(Arc::new(Inner { driver, kept: Mutex::default(), newest: watch::Sender::new(0) }))
+        Self(Arc::new(ModuleLogState {
+            driver,
+            kept: Mutex::default(),
+            newest: watch::Sender::new(0),
+        }))
     }
 
     /// Returns the number of the last line before the entry at `index` was applied.

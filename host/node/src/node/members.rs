@@ -144,9 +144,10 @@ impl Members {
     pub(super) async fn transfer_to(&self, successors: &BTreeSet<NodeId>) -> Result<(), String> {
         let time_max = self.node.settings.timing.election_max * 2;
         let may_lead = |node| successors.contains(&node);
-        match transfer_leadership(&self.node, time_max, may_lead).await {
-            true => Ok(()),
-            false => Err("no other node became the leader in time".to_owned()),
+        if transfer_leadership(&self.node, time_max, may_lead).await {
+            Ok(())
+        } else {
+            Err("no other node became the leader in time".to_owned())
         }
     }
 

@@ -5,8 +5,8 @@ mod memory;
 
 mod backpressure;
 mod callers;
-mod checkpoints;
 mod clusters;
+mod consistency_checks;
 mod deploys;
 mod dry_runs;
 mod failures;

@@ -67,7 +67,7 @@ async fn two_learners_become_voters_together() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removed_leader_hands_over_and_stops() {
+async fn a_removed_leader_transfers_leadership_and_stops() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let (mut client, _) = cluster.create_session().await;

@@ -221,7 +221,7 @@ impl Members {
         Ok(())
     }
 
-    /// Makes the node hand over leadership whenever another voter can lead, or ends that.
+    /// Makes the node transfer leadership whenever another voter can lead, or ends that.
     pub fn set_drained(&self, is_drained: bool) {
         tracing::info!(is_drained, "an operator has drained this node, or ended that");
         self.is_drained.send_replace(is_drained);

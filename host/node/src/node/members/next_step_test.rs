@@ -177,7 +177,7 @@ fn a_new_node_votes_once_it_has_caught_up() {
 }
 
 #[test]
-fn the_leader_hands_over_before_it_leaves() {
+fn the_leader_transfers_leadership_before_it_leaves() {
     let mut cluster = Model::new(3);
     cluster.plan.members.remove(&1);
     assert_eq!(cluster.next_step(), Some(Step::TransferLeadership([2, 3].into())));
