@@ -41,7 +41,8 @@ pub(crate) async fn deploy(
     let mode = Mode::from(args.mode);
     if args.dry_run {
         let Deployment { mut leader, argument, .. } = deployment;
-        return module_dry_run::run(&mut leader, &code, mode, &argument, options).await;
+        let wait = args.activation.wait;
+        return module_dry_run::run(&mut leader, &code, mode, &argument, wait, options).await;
     }
     let hash = hash_of(&code).to_string();
     let before = deployment.overview().await?;

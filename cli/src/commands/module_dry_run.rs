@@ -1,9 +1,12 @@
 //! `quorate module deploy --dry-run`: tries a module on copies of the data.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_node::modules::{
     AnswerDifference, DataCheckReport, DryRunReport, MigrationReport, Mode, ReplayReport,
 };
+use tokio::time::Instant;
 
 use super::module_list::short_hash;
 use crate::args::GlobalArgs;
@@ -12,20 +15,26 @@ use crate::http;
 use crate::leader::{LeaderClient, UnconfirmedPolicy};
 use crate::output::{Exit, format_fields, print_result};
 
-/// Lets the leader try the module, and prints the report.
+/// Additional time for the migration and the comparison, which have fixed limits.
+const OTHER_PARTS_TIME: Duration = Duration::from_secs(60);
+
+/// Lets the leader try the module, and prints the report. The check of the data may take
+/// `check_time`.
 pub(super) async fn run(
     leader: &mut LeaderClient<'_>,
     code: &Bytes,
     mode: Mode,
     argument: &[u8],
+    check_time: Duration,
     options: &GlobalArgs,
 ) -> Result<Exit, Box<CliError>> {
     let mode = serde_json::to_value(mode).expect("a mode is a word");
     let mode = mode.as_str().unwrap_or_default();
-    let path = format!("/v1/modules/dry-run?mode={mode}&argument-bytes={}", argument.len());
+    let (bytes, wait_ms) = (argument.len(), check_time.as_millis());
+    let path = format!("/v1/modules/dry-run?mode={mode}&argument-bytes={bytes}&wait-ms={wait_ms}");
     let body = Bytes::from([code, argument].concat());
-    let post = async |admin: String, deadline| {
-        http::post_bytes(&admin, &path, body.clone(), deadline).await
+    let post = async |admin: String, deadline: Instant| {
+        http::post_bytes(&admin, &path, body.clone(), deadline + OTHER_PARTS_TIME).await
     };
     let report = leader.request(UnconfirmedPolicy::Retry, post).await.map_err(|error| {
         match error.slug() {
@@ -44,6 +53,7 @@ pub(super) async fn run(
 }
 
 /// Returns an error if the activation would fail, make data unreadable, or change answers to clients.
+/// An incomplete check of the data is an error too.
 fn problem(report: &DryRunReport) -> Option<Box<CliError>> {
     let migration = report.migration.as_ref();
     if let Some(failed) = migration.filter(|migration| migration.outcome != "success") {
@@ -65,6 +75,11 @@ fn problem(report: &DryRunReport) -> Option<Box<CliError>> {
         };
         let error = CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text);
         return Some(error.hint(hint));
+    }
+    if let Some(check) = report.data_check.as_ref().filter(|check| !check.complete) {
+        let text = format!("there was only time to check {} of the stored values", check.values);
+        let error = CliError::new(Exit::REFUSED, Slug::ModuleDryRunUnfinished, text);
+        return Some(error.hint("give the check more time with --wait, at most 4m"));
     }
     let replay = report.replay.as_ref()?;
     if let Some(index) = replay.diverged_at {
@@ -280,6 +295,15 @@ mod tests {
         assert!(format_report(&unreadable).contains(&format!("NOT READABLE: {error}")));
         let found = problem(&unreadable).map(|error| (error.exit(), error.slug()));
         assert_eq!(found, Some((Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable)));
+    }
+
+    #[test]
+    fn incomplete_data_check_is_an_error() {
+        let mut report = DryRunReport { replay: None, ..report() };
+        assert!(problem(&report).is_none(), "an unlisted collection is only a warning");
+        report.data_check = Some(DataCheckReport { values: 15, ..DataCheckReport::default() });
+        let found = problem(&report).map(|error| (error.exit(), error.slug()));
+        assert_eq!(found, Some((Exit::REFUSED, Slug::ModuleDryRunUnfinished)));
     }
 
     #[test]

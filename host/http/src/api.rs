@@ -114,6 +114,7 @@ pub async fn serve(options: ApiOptions, driver: Driver) -> io::Result<(HttpServe
         // Many clients can be behind one proxy.
         connections_per_address: CONNECTIONS_MAX,
         connection_time_max: None,
+        slow_paths: &[],
         timeout: || {
             let (status, title) = (StatusCode::GATEWAY_TIMEOUT, "the request took too long");
             let detail = "if it was a command, it may have been applied";

@@ -57,6 +57,8 @@ pub struct ServerOptions {
     pub connections_per_address: usize,
     /// Time after which a connection takes no further request. Slow readers cannot hold it for longer.
     pub connection_time_max: Option<Duration>,
+    /// Paths whose requests have no time limit of their own. They end with their connection.
+    pub slow_paths: &'static [&'static str],
     /// Returns the response to a request that took too long.
     pub timeout: fn() -> Response,
 }
@@ -185,13 +187,15 @@ impl<H: Handshake> ConnectionServer<H> {
     async fn serve(mut self, stream: Box<dyn ByteStream>, peer: H::Peer) {
         let router = TowerToHyperService::new(self.router);
         let (driver, timeout) = (&self.driver, self.options.timeout);
+        let slow_paths = self.options.slow_paths;
         let service = service_fn(|mut request: Request<Incoming>| {
+            let is_slow = slow_paths.contains(&request.uri().path());
             request.extensions_mut().insert(peer.clone());
             let response = router.call(request);
             async move {
                 tokio::select! {
                     response = response => response,
-                    () = driver.sleep(REQUEST_TIME_MAX) => Ok(timeout()),
+                    () = driver.sleep(REQUEST_TIME_MAX), if !is_slow => Ok(timeout()),
                 }
             }
         });

@@ -4,7 +4,6 @@
 //! recent commands or queries read such a value.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_core::context::{Access, CallContext};
 use quorate_core::data_check::DataCheck;
@@ -17,8 +16,6 @@ use super::Error;
 use super::dry_run::DryRun;
 use crate::text;
 
-/// Time for the whole check.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(10);
 /// Fuel for one call, which decodes about 1000 values. Enough for about a second.
 const CALL_FUEL: u64 = 1_000_000_000;
 
@@ -45,10 +42,10 @@ impl DryRun<'_> {
         state: Arc<dyn StateView>,
     ) -> Result<Option<DataCheckReport>, Error> {
         let (module, limits) = (self.candidate.hash, &self.candidate.limits.module);
-        let deadline = self.deps.driver.now() + CHECK_TIME_MAX;
+        let deadline = self.deps.driver.now() + self.candidate.check_time;
         let mut check = DataCheck::default();
         let mut has_more = true;
-        while has_more && self.deps.driver.now() < deadline {
+        while has_more {
             if self.is_cancelled() {
                 return Err(Error::Busy);
             }
@@ -60,6 +57,9 @@ impl DryRun<'_> {
                 return Ok(None);
             }
             has_more = check.add(called.outcome);
+            if self.deps.driver.now() >= deadline {
+                break;
+            }
             yield_now().await;
         }
         Ok(Some(DataCheckReport {

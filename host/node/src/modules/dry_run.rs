@@ -1,8 +1,8 @@
 //! Dry runs: what a module would do if it were activated now. Nothing enters the log.
 //!
 //! A dry run works on copies of the state in memory. First it activates the module on the newest
-//! state, with its migration, and the module decodes all values ([`DataCheckReport`]). Then the active
-//! and the new module both execute recent commands and queries, and their answers are compared
+//! state, with its migration. The module then decodes all values ([`DataCheckReport`]). The active
+//! and the new module also execute recent commands and queries, and their answers are compared
 //! ([`ReplayComparison`]).
 
 use std::sync::Arc;
@@ -166,7 +166,7 @@ type Reply = oneshot::Sender<Result<DryRunReport, Error>>;
 
 impl ModuleManager {
     /// Tries out a module on copies of the state. One dry run at a time. Cancel-safe: a cancelled
-    /// one stops at the next migration step or entry.
+    /// one stops at the next migration step or entry. The check of the data ends after `check_time`.
     ///
     /// # Errors
     /// Those that [`ModuleManager::activate`] returns before it proposes anything,
@@ -176,6 +176,7 @@ impl ModuleManager {
         code: Vec<u8>,
         mode: Mode,
         argument: Vec<u8>,
+        check_time: Duration,
     ) -> Result<DryRunReport, Error> {
         let turn = Arc::clone(&self.dry_run_turn).try_lock_owned();
         let turn = turn.map_err(|_| Error::Busy)?;
@@ -192,7 +193,7 @@ impl ModuleManager {
         let mut report = self.describe(hash, &code, &manifest, active.as_ref(), transition)?;
         let expected = active.as_ref().map(|active| active.hash);
         let operation = method.operation(expected, hash, argument);
-        let candidate = DryRunCandidate { hash, code, operation, active, limits };
+        let candidate = DryRunCandidate { hash, code, operation, active, limits, check_time };
         let (reply, replied) = oneshot::channel();
         let deps = Arc::clone(&self.deps);
         let run = async move {
@@ -262,6 +263,8 @@ pub(super) struct DryRunCandidate {
     operation: Operation,
     pub(super) active: Option<ActiveModule>,
     pub(super) limits: Limits,
+    /// Time for the module to decode all data.
+    pub(super) check_time: Duration,
 }
 
 pub(super) struct DryRun<'a> {
@@ -296,15 +299,18 @@ impl<'a> DryRun<'a> {
         let (migration, newest) = dry_run.migrate(view, index).await?;
         let has_migrated = migration.outcome == "success";
         report.migration = Some(migration);
-        if has_migrated {
-            report.data_check = dry_run.check_data(newest.new_state()).await?;
+        if !has_migrated {
+            return Ok(());
         }
-        if has_migrated && candidate.active.is_some() {
-            let mut replay = dry_run.replay_since_flush().await?;
-            if replay.diverged_at.is_none() {
-                dry_run.repeat_on(newest, &mut replay).await?;
-            }
-            report.replay = Some(replay);
+        // The replay migrates again, so it must run before a long check uses up the time for that.
+        if candidate.active.is_some() {
+            report.replay = Some(dry_run.replay_since_flush().await?);
+        }
+        report.data_check = dry_run.check_data(newest.new_state()).await?;
+        if let Some(replay) = &mut report.replay
+            && replay.diverged_at.is_none()
+        {
+            dry_run.repeat_on(newest, replay).await?;
         }
         Ok(())
     }

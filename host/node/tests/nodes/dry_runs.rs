@@ -12,6 +12,8 @@ use quorate_node::admin::hex;
 use quorate_node::modules::{DryRunReport, Mode, ModuleManager};
 use quorate_protocol::v2::Outcome;
 
+pub(crate) const CHECK_TIME: Duration = Duration::from_secs(10);
+
 /// Starts a cluster with the module tally. Then counts `names`, which nodes do not flush.
 async fn start(names: &[&str], faults: &Arc<ModuleFaults>) -> (Cluster, ClientConnection) {
     let faults = Arc::clone(faults);
@@ -34,7 +36,7 @@ async fn start(names: &[&str], faults: &Arc<ModuleFaults>) -> (Cluster, ClientCo
 }
 
 async fn dry_run(manager: &ModuleManager, module: &Tally) -> DryRunReport {
-    manager.dry_run(module.wasm(), Mode::Auto, Vec::new()).await.unwrap()
+    manager.dry_run(module.wasm(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,22 +141,26 @@ async fn dry_run_fails_like_a_deployment() {
     let (cluster, _client) = start(&["a"], &Arc::default()).await;
     let manager = at_leader(&cluster).await;
     let other = Tally { name: "other", ..Tally::new(9, 1) };
-    let error = manager.dry_run(other.wasm(), Mode::Auto, Vec::new()).await.unwrap_err();
+    let error =
+        manager.dry_run(other.wasm(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
     assert_eq!(error.code(), "module-name");
-    let report = manager.dry_run(other.wasm(), Mode::Reinstall, Vec::new()).await.unwrap();
+    let report =
+        manager.dry_run(other.wasm(), Mode::Reinstall, Vec::new(), CHECK_TIME).await.unwrap();
     assert_eq!(report.transition, "reinstall");
     let migration = report.migration.unwrap();
     assert_eq!((migration.keys_before, migration.keys_after), (Some(1), Some(0)));
     let other_state = Tally::new(3, 3).wasm();
-    let error = manager.dry_run(other_state.clone(), Mode::Auto, Vec::new()).await.unwrap_err();
+    let error =
+        manager.dry_run(other_state.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
     assert_eq!(error.code(), "module-state-version");
-    let error = manager.dry_run(b"no wasm".to_vec(), Mode::Auto, Vec::new()).await.unwrap_err();
+    let error =
+        manager.dry_run(b"no wasm".to_vec(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
     assert_eq!(error.code(), "module-rejected");
     let active = dry_run(&manager, &Tally::new(1, 1)).await;
     assert_eq!((&*active.transition, active.migration), ("none", None));
     let follower = &cluster.hosts[&cluster.follower(cluster.leader().await)];
     let manager = follower.group.modules();
-    let error = manager.dry_run(other_state, Mode::Auto, Vec::new()).await.unwrap_err();
+    let error = manager.dry_run(other_state, Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
     assert_eq!(error.code(), "not-leader");
 }
 
@@ -196,4 +202,14 @@ async fn dry_run_finds_data_that_the_new_module_cannot_decode() {
     // The new module gets the migrated data.
     let check = dry_run(&manager, &Tally { value_bytes: Some(8), ..Tally::second() }).await;
     assert_eq!(check.data_check.map(|check| (check.values, check.complete)), Some((2, true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn data_check_without_time_is_incomplete() {
+    let (cluster, _client) = start(&["a", "b"], &Arc::default()).await;
+    let manager = at_leader(&cluster).await;
+    let module = Tally { value_bytes: Some(8), ..Tally::second() }.wasm();
+    let report = manager.dry_run(module, Mode::Auto, Vec::new(), Duration::ZERO).await.unwrap();
+    let check = report.data_check.unwrap();
+    assert_eq!((check.values, check.complete, check.error), (1, false, None));
 }

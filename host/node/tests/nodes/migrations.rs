@@ -1,5 +1,6 @@
 //! Migrations in several steps.
 
+use crate::dry_runs::CHECK_TIME;
 use crate::memory;
 use crate::modules::request;
 
@@ -384,7 +385,7 @@ async fn operator_aborts_a_migration_by_activating_the_active_module() {
             assert_eq!(manager.activate(&refused).await.unwrap_err(), Error::Migrating);
         }
         for module in [&other, &next] {
-            let dry_run = manager.dry_run(module.clone(), Mode::Auto, Vec::new()).await;
+            let dry_run = manager.dry_run(module.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await;
             assert_eq!(dry_run.unwrap_err(), Error::Migrating);
         }
         host.group.state().flush_memtable().await.unwrap();
@@ -401,7 +402,7 @@ async fn operator_aborts_a_migration_by_activating_the_active_module() {
     assert_eq!(aborted.hash, hash(&first()));
     wait_for_end(&cluster).await;
     assert_not_migrated(&cluster);
-    let report = manager.dry_run(other.clone(), Mode::Auto, Vec::new()).await.unwrap();
+    let report = manager.dry_run(other.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap();
     assert_eq!(report.migration.unwrap().outcome, "success");
     let stopped_because = report.replay.unwrap().stopped_because.unwrap();
     assert_eq!(stopped_because, "on the state of the last flush, another migration is running");
@@ -414,7 +415,7 @@ async fn dry_run_executes_all_steps_and_ends_with_its_caller() {
     let (cluster, _client) = start(1 << 30).await;
     let host = &cluster.hosts[&cluster.leader().await];
     let manager = host.group.modules();
-    let dry_run = |module| manager.dry_run(module, Mode::Auto, Vec::new());
+    let dry_run = |module| manager.dry_run(module, Mode::Auto, Vec::new(), CHECK_TIME);
     let before = (host.last_entry(), host.state());
     let report = dry_run(with_steps(STEPS)).await.unwrap();
     let migration = report.migration.unwrap();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Json;
 use axum::body::Body;
@@ -30,6 +31,10 @@ use crate::text::{self, unhex};
 pub const ARGUMENT_BYTES_MAX: usize = 64 << 10;
 /// Most log lines in one response.
 const LINES_MAX: usize = 1000;
+/// Time for a dry run to check the data, unless the request has `wait-ms`.
+const CHECK_TIME_DEFAULT: Duration = Duration::from_secs(10);
+/// The whole dry run must end before the server closes its connection, after six minutes.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(240);
 
 /// The modules of the cluster, as one node sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -260,6 +265,8 @@ pub(super) struct DryRunParams {
     /// Length of the argument, which follows the module in the body.
     #[serde(default)]
     argument_bytes: usize,
+    /// Time for the check of the data.
+    wait_ms: Option<u64>,
 }
 
 pub(super) async fn dry_run(
@@ -279,7 +286,9 @@ pub(super) async fn dry_run(
         return Err(HttpError::invalid(message));
     };
     let argument = code.split_off(code_bytes);
-    Ok(Json(group.modules().dry_run(code, params.mode, argument).await?))
+    let check_time = params.wait_ms.map_or(CHECK_TIME_DEFAULT, Duration::from_millis);
+    let check_time = check_time.min(CHECK_TIME_MAX);
+    Ok(Json(group.modules().dry_run(code, params.mode, argument, check_time).await?))
 }
 
 pub(super) async fn activate(
