@@ -2,6 +2,7 @@
 //! as bytes.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_node::admin::{
@@ -19,7 +20,7 @@ use crate::output::Exit;
 use crate::topology::DiscoveredTopology;
 
 const INPUT_BYTES_MAX: u64 = 4 << 20;
-/// Pause before a node that is still loading its module is asked again.
+/// Pause before the nodes are asked again, if a node is still loading its module.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A payload in the form in which users write and read it.
@@ -165,17 +166,30 @@ impl PayloadConverter {
         deadline: Instant,
     ) -> Result<ConversionResponse, Box<CliError>> {
         let hint = format!("{}; --hex and --file work without them", http::ADMIN_HINT);
-        let post = async |admin: &str, deadline| loop {
-            match http::post(admin, "/v1/payloads/convert", request, deadline).await {
-                Err(RequestError::Refused(_, error))
-                    if error.code == "no-module" && Instant::now() + RETRY_PAUSE < deadline =>
-                {
-                    tokio::time::sleep(RETRY_PAUSE).await;
+        let is_starting = AtomicBool::new(false);
+        loop {
+            let post = async |admin: &str, deadline| {
+                let answer = http::post(admin, "/v1/payloads/convert", request, deadline).await;
+                match answer {
+                    Err(RequestError::Refused(_, error)) if error.code == "no-module" => {
+                        is_starting.store(true, Ordering::Relaxed);
+                        Err(NodeError::TryNext(error.message))
+                    }
+                    answer => answer.map_err(conversion_error),
                 }
-                answer => return answer.map_err(conversion_error),
+            };
+            let answer: Result<ConversionResponse, _> =
+                http::first_answer(&self.admins, deadline, &hint, post).await;
+            let is_unanswered = matches!(&answer, Err(error) if error.slug() == Slug::Unreachable);
+            if !is_unanswered || !is_starting.load(Ordering::Relaxed) {
+                return answer;
             }
-        };
-        http::first_answer(&self.admins, deadline, &hint, post).await
+            if Instant::now() + RETRY_PAUSE >= deadline {
+                let text = "no module is active yet";
+                return Err(CliError::new(Exit::REFUSED, Slug::NoModule, text));
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
 }
 
@@ -188,13 +202,57 @@ fn conversion_error(error: RequestError) -> NodeError {
             CliError::new(Exit::USAGE, Slug::NoJson, error.message)
                 .hint("give the payload as bytes, with --hex or --file")
         }
-        RequestError::Refused(_, error) if error.code == "no-module" => {
-            CliError::new(Exit::REFUSED, Slug::NoModule, error.message)
-        }
         other => return other.into(),
     })
 }
 
 fn incomplete_response() -> Box<CliError> {
     CliError::host("the response of a node lacks the converted payload")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    const STARTING: (u16, &str) = (503, r#"{"error":{"code":"no-module","message":"not yet"}}"#);
+    const CONVERTED: (u16, &str) = (200, r#"{"json":7}"#);
+
+    /// Starts an admin API that sends these responses in turn. Returns its address.
+    fn start_node(responses: &'static [(u16, &'static str)]) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+        let address = listener.local_addr().expect("the port is bound").to_string();
+        std::thread::spawn(move || {
+            for (status, body) in responses.iter().cycle() {
+                let (mut stream, _) = listener.accept().expect("a client connects");
+                // The request ends with its JSON.
+                BufReader::new(&stream).read_until(b'}', &mut Vec::new()).expect("it arrives");
+                let length = body.len();
+                let text = format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n{body}");
+                stream.write_all(text.as_bytes()).expect("the client waits");
+            }
+        });
+        address
+    }
+
+    async fn convert_at(admins: Vec<String>) -> Result<String, Box<CliError>> {
+        let converter = PayloadConverter { admins };
+        let deadline = Instant::now() + Duration::from_secs(8);
+        let json = converter.to_json(PayloadKind::Request, &[7], None, deadline).await?;
+        Ok(json.get().to_owned())
+    }
+
+    #[tokio::test]
+    async fn next_node_converts_while_the_first_one_starts() {
+        let admins = vec![start_node(&[STARTING]), start_node(&[CONVERTED])];
+        assert_eq!(convert_at(admins).await, Ok("7".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn conversion_waits_until_a_node_has_a_module() {
+        let admins = vec![start_node(&[STARTING, CONVERTED])];
+        assert_eq!(convert_at(admins).await, Ok("7".to_owned()));
+    }
 }
