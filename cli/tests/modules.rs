@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -291,4 +292,17 @@ fn compiler_is_installed_once_by_rustup_or_from_debian() {
     let (_, stderr) = environment.build(&["--offline"]);
     assert!(stderr.contains("error[build-failed]: "), "{stderr}");
     assert_eq!(asked(), before);
+}
+
+#[test]
+fn kernel_kills_the_compiler_first_if_memory_runs_out() {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let mut compiler = command.arg("compile").stdin(Stdio::piped()).spawn().unwrap();
+    // This is more than a pipe holds, so the compiler has begun to read when the call returns.
+    let written = compiler.stdin.as_mut().unwrap().write_all(&vec![0; 2 << 20]);
+    let score = fs::read_to_string(format!("/proc/{}/oom_score_adj", compiler.id()));
+    compiler.kill().unwrap();
+    compiler.wait().unwrap();
+    written.unwrap();
+    assert_eq!(score.unwrap().trim(), "1000");
 }

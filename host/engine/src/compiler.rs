@@ -58,6 +58,13 @@ impl CompilerProcess {
         }
     }
 
+    /// Lowers the limit on the memory of the process to `bytes`. A higher value changes nothing.
+    #[must_use]
+    pub fn limit_memory(mut self, bytes: u64) -> Self {
+        self.memory_bytes_max = self.memory_bytes_max.min(bytes);
+        self
+    }
+
     /// Blocks until the process has compiled `code`.
     ///
     /// # Errors
@@ -154,7 +161,7 @@ mod tests {
     #[test]
     fn process_that_exceeds_a_limit_is_killed() {
         // `tail` keeps a line in memory, and this one never ends.
-        let greedy = CompilerProcess { memory_bytes_max: 64 << 20, ..shell("exec tail /dev/zero") };
+        let greedy = shell("exec tail /dev/zero").limit_memory(64 << 20);
         let fault = greedy.compile(b"").expect_err("it is killed");
         assert_eq!(fault.message, "the compiler was killed: it took more than 64 MiB of memory");
         let slow =

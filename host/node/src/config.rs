@@ -56,8 +56,8 @@ pub struct Node {
     pub name: Option<String>,
     /// All data of the node. Created if it does not exist.
     pub data_dir: PathBuf,
-    /// Sets the size of caches and buffers. Not a hard limit. By default the memory of the server
-    /// or container.
+    /// Sets the size of caches and buffers. Not a hard limit. Compiling a module may take half of
+    /// it. By default the memory of the server or container.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<Size>,
 }

@@ -167,7 +167,8 @@ impl Node {
         let engine = Engine::new(quorate_engine::Config::default())?;
         let mut engine = engine.with_diagnostics(Arc::new(diagnostics));
         if let Some(compiler) = compiler {
-            engine = engine.with_compiler(compiler);
+            let bytes = memory::for_compiler(config.node.memory);
+            engine = engine.with_compiler(compiler.limit_memory(bytes));
         }
         let genesis = Arc::new(genesis(&config, &engine));
         let data_dir = config.node.data_dir.clone();

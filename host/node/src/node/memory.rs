@@ -1,4 +1,4 @@
-//! Scales the caches and buffers of a node to the memory of its server.
+//! Scales the caches, buffers and compiler of a node to the memory of its server.
 
 use std::fs;
 use std::path::Path;
@@ -34,6 +34,11 @@ pub(super) fn scale(tuning: Tuning, configured: Option<Size>) -> Tuning {
     }
 }
 
+/// Returns the bytes that the compiler may use. The other half of the memory is for the node.
+pub(super) fn for_compiler(configured: Option<Size>) -> u64 {
+    configured.map_or_else(available, Size::get).max(MEMORY_MIN) / 2
+}
+
 /// Returns the memory of this server, or the lowest limit of the control groups (version 2) of this
 /// process.
 fn available() -> u64 {
@@ -65,5 +70,11 @@ mod tests {
         assert_eq!(cache(Size::mib(512)), 128 << 20);
         assert_eq!(cache(Size::mib(1)), 64 << 20);
         assert_eq!(total("MemTotal:       24576 kB\nMemFree: 1 kB\n"), Some(24 << 20));
+    }
+
+    #[test]
+    fn compiler_gets_half_of_the_memory() {
+        assert_eq!(for_compiler(Some(Size::mib(512))), 256 << 20);
+        assert_eq!(for_compiler(Some(Size::mib(1))), 128 << 20);
     }
 }
