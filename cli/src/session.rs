@@ -104,6 +104,14 @@ impl Session {
         Ok((index, answer))
     }
 
+    /// Returns a message with the reason why the session has ended. Call this only after its end.
+    pub(crate) async fn describe_end(&self) -> String {
+        match self.client.connect().await {
+            Err(ConnectError::NoSession { end }) => format!("the session has ended: {end}"),
+            _ => "the session has ended".to_owned(),
+        }
+    }
+
     /// Disconnects. Another command can resume the session.
     pub(crate) async fn disconnect(self) {
         self.client.disconnect().await;

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
 
 use humantime_serde::re::humantime::format_rfc3339_millis;
-use quorate_client::{ConnectError, ServerRequest};
+use quorate_client::ServerRequest;
 use quorate_node::admin::PayloadKind;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -74,11 +74,7 @@ async fn print_requests(
         print_request(&session.converter, &request, options).await?;
         request.ack();
     }
-    let text = match session.client.connect().await {
-        Err(ConnectError::NoSession { end }) => format!("the session has ended: {end}"),
-        _ => "the session has ended".to_owned(),
-    };
-    Err(CliError::new(Exit::REFUSED, Slug::SessionEnded, text))
+    Err(CliError::new(Exit::REFUSED, Slug::SessionEnded, session.describe_end().await))
 }
 
 async fn print_request(

@@ -22,7 +22,7 @@ use self::job::{Job, JobOutcome, JobReport, JobRunner};
 use crate::args::{Capability, GlobalArgs, SLOTS_CAPABILITY, WorkArgs};
 use crate::arguments::active_schema;
 use crate::error::{CliError, Slug};
-use crate::output::Exit;
+use crate::output::{Exit, one_line};
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::topology::{discover, discover_members};
@@ -59,9 +59,8 @@ pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result<Exit, B
                 return Ok(exit);
             }
             Ok(SessionEnd::Lost) => {
-                eprintln!(
-                    "the session has ended, so other workers get its jobs; opening another session"
-                );
+                let ended = one_line(&session.describe_end().await);
+                eprintln!("{ended}; other workers get its jobs; opening another session");
             }
             Err(error) => {
                 session.close().await;

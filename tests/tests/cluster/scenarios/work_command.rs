@@ -189,7 +189,7 @@ async fn paused_worker_continues_with_a_new_session() {
     worker.signal(Signal::TERM);
     assert_eq!(worker.ended().await.code(), Some(143));
     let errors = fs::read_to_string(folder.path().join("w.err")).unwrap();
-    assert!(errors.contains("the session has ended"), "{errors}");
+    assert!(errors.contains("the session has ended: expired"), "{errors}");
 }
 
 #[tokio::test]
