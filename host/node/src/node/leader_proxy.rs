@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use quorate_raft::Leadership;
+use quorate_raft::network::tcp;
 use quorate_raft::types::NodeId;
 
 /// Connections at one time. Further clients wait until they are accepted.
@@ -104,7 +105,7 @@ async fn forward(
     };
     let copied = async {
         let address = address.strip_prefix("tcp://").unwrap_or(&address);
-        let mut upstream = timeout(LEADER_WAIT_MAX, TcpStream::connect(address)).await??;
+        let mut upstream = timeout(LEADER_WAIT_MAX, tcp::connect(address)).await??;
         client.set_nodelay(true)?;
         upstream.set_nodelay(true)?;
         let (from_client, to_client) = client.split();

@@ -298,7 +298,7 @@ impl Connection {
 }
 
 /// Connects to the first address of a name that answers, because some addresses may be dead.
-async fn connect(address: &str) -> io::Result<TcpStream> {
+pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let mut addresses = tokio::net::lookup_host(address).await?.peekable();
     let mut attempts = FuturesUnordered::new();
     let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
