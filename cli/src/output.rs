@@ -34,6 +34,8 @@ impl Exit {
     pub(crate) const HUNG_UP: Self = Self(129);
     /// Ended by Ctrl-C, as shells report it.
     pub(crate) const INTERRUPTED: Self = Self(130);
+    /// Ended by SIGQUIT, as shells report it.
+    pub(crate) const QUIT: Self = Self(131);
     /// Ended by SIGTERM, as shells report it.
     pub(crate) const TERMINATED: Self = Self(143);
 }

@@ -1,4 +1,4 @@
-//! Signals that end a command: Ctrl-C, SIGTERM, and SIGHUP from a closed terminal.
+//! Signals that end a command: Ctrl-C, SIGQUIT, SIGTERM, and SIGHUP from a closed terminal.
 
 use std::fs;
 use std::future::pending;
@@ -11,6 +11,7 @@ use crate::output::Exit;
 /// Receives the signals. While this exists, they do not end the process.
 pub(crate) struct Signals {
     interrupt: Signal,
+    quit: Signal,
     terminate: Signal,
     hangup: Option<Signal>,
 }
@@ -23,6 +24,7 @@ impl Signals {
         };
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
+            quit: listen(SignalKind::quit())?,
             terminate: listen(SignalKind::terminate())?,
             hangup: if ignores_hangup() { None } else { Some(listen(SignalKind::hangup())?) },
         })
@@ -38,6 +40,7 @@ impl Signals {
         };
         tokio::select! {
             _ = self.interrupt.recv() => Exit::INTERRUPTED,
+            _ = self.quit.recv() => Exit::QUIT,
             _ = self.terminate.recv() => Exit::TERMINATED,
             _ = hangup => Exit::HUNG_UP,
         }

@@ -4,6 +4,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
 
 #[path = "support/ports.rs"]
 mod ports;
@@ -28,8 +29,13 @@ impl Drop for Dev {
 }
 
 fn start(nodes: u16) -> Dev {
-    let port = free_ports(20_000, 3 * nodes);
-    let mut child = Command::new(QUORATE)
+    start_with(Command::new(QUORATE), nodes, 20_000)
+}
+
+/// Tests that run at the same time need different values of `ports_from`.
+fn start_with(mut quorate: Command, nodes: u16, ports_from: u16) -> Dev {
+    let port = free_ports(ports_from, 3 * nodes);
+    let mut child = quorate
         .args(["dev", "--nodes", &nodes.to_string(), "--client-port", &port.to_string()])
         .stdout(Stdio::piped())
         .spawn()
@@ -59,10 +65,14 @@ impl Dev {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
-    /// Sends SIGTERM and returns the exit code.
-    fn stop(mut self) -> Option<i32> {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &id]).status().unwrap().success());
+    /// Sends a signal and returns the exit code.
+    fn stop(mut self, signal: &str) -> Option<i32> {
+        interrupt(signal, &self.child);
+        let deadline = Instant::now() + Duration::from_secs(90);
+        while self.child.try_wait().unwrap().is_none() {
+            assert!(Instant::now() < deadline, "the process does not end after {signal}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
         self.child.wait().unwrap().code()
     }
 }
@@ -139,5 +149,23 @@ fn cluster_works_from_the_command_line() {
 
     check_stream(&dev);
     check_completion(&dev);
-    assert_eq!(dev.stop(), Some(0));
+    assert_eq!(dev.stop("-TERM"), Some(0));
+}
+
+fn check_cleanup_after(signal: &str, ports_from: u16) {
+    let folder = tempfile::tempdir().unwrap();
+    let entries = || std::fs::read_dir(folder.path()).unwrap().count();
+    // `nohup` may have started the tests, and a process inherits the signals that are ignored.
+    let mut quorate = Command::new("env");
+    quorate.args(["--default-signal=HUP,QUIT", QUORATE]);
+    quorate.env("TMPDIR", folder.path()).current_dir(folder.path());
+    let dev = start_with(quorate, 1, ports_from);
+    assert_eq!(entries(), 1);
+    assert_eq!(dev.stop(signal), Some(0));
+    assert_eq!(entries(), 0);
+}
+
+#[test]
+fn quit_signal_removes_the_temporary_folder() {
+    check_cleanup_after("-QUIT", 21_000);
 }
