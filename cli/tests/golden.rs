@@ -213,6 +213,16 @@ fn explanations() {
 }
 
 #[test]
+fn admission_rules_are_explained() {
+    for rule in ["module-import", "module-too-large", "module-stack"] {
+        let shown = run(&["explain", rule]);
+        assert!(shown.contains("\n# module-rejected\n"), "{shown}");
+        assert!(shown.ends_with("--- exit 0\n\n"), "{shown}");
+    }
+    assert!(run(&["explain", "module-no-such"]).ends_with("--- exit 2\n\n"));
+}
+
+#[test]
 fn closed_port_is_reported_as_unreachable() {
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let endpoint = format!("tcp://127.0.0.1:{port}");

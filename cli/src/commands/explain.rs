@@ -6,8 +6,7 @@ use crate::output::{Exit, print};
 
 pub(crate) fn run(args: &ExplainArgs) -> Result<Exit, Box<CliError>> {
     let name = args.slug.trim_start_matches("error[").trim_end_matches(']');
-    let page = Slug::PAGES.iter().find(|(slug, _)| slug.text() == name);
-    let Some((_, page)) = page else {
+    let Some(page) = Slug::of(name).and_then(page_of).or_else(|| page_of_rule(name)) else {
         let names: Vec<_> = Slug::PAGES.iter().map(|(slug, _)| slug.text()).collect();
         let text = format!("there is no error {name:?}");
         return Err(CliError::new(Exit::USAGE, Slug::NotAnError, text)
@@ -15,6 +14,16 @@ pub(crate) fn run(args: &ExplainArgs) -> Result<Exit, Box<CliError>> {
     };
     print(page)?;
     Ok(Exit::OK)
+}
+
+fn page_of(slug: Slug) -> Option<&'static str> {
+    Slug::PAGES.iter().find(|(other, _)| *other == slug).map(|(_, page)| *page)
+}
+
+/// Admission rules, such as `module-import`, share the page of `module-rejected`, which lists them.
+fn page_of_rule(name: &str) -> Option<&'static str> {
+    let page = page_of(Slug::ModuleRejected)?;
+    (name.starts_with("module-") && page.contains(&format!("`{name}`"))).then_some(page)
 }
 
 #[cfg(test)]

@@ -446,7 +446,7 @@ async fn module_bytes(group: &RaftGroup, body: Body, more: usize) -> Result<Vec<
     let body = Limited::new(body, limit.saturating_add(more)).collect().await;
     let body = body.map_err(|error| {
         if error.is::<LengthLimitError>() {
-            let message = format!("the module is longer than {bytes_max} bytes (module-size)");
+            let message = format!("the module is longer than {bytes_max} bytes (module-too-large)");
             HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "module-rejected", message)
         } else {
             HttpError::invalid(error)
