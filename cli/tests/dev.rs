@@ -169,3 +169,16 @@ fn check_cleanup_after(signal: &str, ports_from: u16) {
 fn quit_signal_removes_the_temporary_folder() {
     check_cleanup_after("-QUIT", 21_000);
 }
+
+#[test]
+fn closed_terminal_removes_the_temporary_folder() {
+    check_cleanup_after("-HUP", 22_000);
+}
+
+#[test]
+fn empty_variables_count_as_unset() {
+    let mut quorate = Command::new(QUORATE);
+    quorate.arg("version").env("QUORATE_ENDPOINTS", "").env("QUORATE_IDENTITY", "");
+    let output = quorate.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}

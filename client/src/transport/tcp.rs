@@ -57,3 +57,20 @@ pub(crate) async fn first_success<T, E>(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn dead_first_address_does_not_block_the_next_one() {
+        let attempts = ["dead", "alive"].into_iter().map(|address| async move {
+            if address == "dead" {
+                std::future::pending::<()>().await;
+            }
+            Ok::<_, ()>(address)
+        });
+        let connected = tokio::time::timeout(Duration::from_secs(60), first_success(attempts));
+        assert_eq!(connected.await, Ok(Some(Ok("alive"))));
+    }
+}

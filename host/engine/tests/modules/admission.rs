@@ -246,6 +246,8 @@ fn sizes_are_limited() {
     let table = TABLE_ELEMENTS_MAX + 1;
     rejected(&with(&format!("(table {table} funcref)")), "module-table", "elements");
     rejected(&with("(table 1 funcref) (table 1 funcref)"), "module-table", "more than one");
+    let elements = " $apply".repeat(table as usize);
+    rejected(&with(&format!("(elem func {elements})")), "module-limit", "passive elements");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use memory::tally::{PANICS, Tally, counted};
 use memory::{ClientConnection, Cluster, ModuleFaults};
 use quorate_node::admin::hex;
 use quorate_node::modules::{DryRunReport, Mode, ModuleManager};
-use quorate_protocol::v2::Outcome;
+use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
 
 pub(crate) const CHECK_TIME: Duration = Duration::from_secs(10);
 
@@ -95,6 +95,25 @@ async fn dry_run_repeats_commands_since_the_last_flush_and_compares_responses() 
     client.call(31, b"name-0".to_vec()).await;
     let replay = dry_run(manager, &same).await.replay.unwrap();
     assert_eq!((replay.commands, replay.differing), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_compares_the_answers_to_recent_queries() {
+    let (cluster, mut client) = start(&[], &Arc::default()).await;
+    let (consistency, payload) = (Consistency::Linearizable, b"a".to_vec());
+    client.send(ClientMessage::Query { correlation: 1, consistency, payload }).await;
+    assert!(matches!(client.next().await, ServerMessage::QueryResponse { .. }));
+    let manager = at_leader(&cluster).await;
+    let replay = dry_run(&manager, &Tally::new(6, 1)).await.replay.unwrap();
+    assert_eq!((replay.queries, replay.differing), (1, 1), "{replay:?}");
+    let shown = &replay.differences[0];
+    assert_eq!(shown.to, hex(b"a"));
+    assert_eq!(shown.was, hex(&counted(1, 0)));
+    assert_eq!(shown.would, hex(&counted(6, 0)));
+
+    let same = Tally { padding: 10, ..Tally::new(1, 1) };
+    let replay = dry_run(&manager, &same).await.replay.unwrap();
+    assert_eq!((replay.queries, replay.differing), (1, 0), "{replay:?}");
 }
 
 /// For example, the nodes applied the entry with another build.

@@ -115,7 +115,10 @@ async fn fill_disk(filling: Filling) {
     }
     let load = Load::start(clients);
     match filling {
-        Filling::AfterRefusals => until_refused(&mut cluster, node, &disk).await,
+        Filling::AfterRefusals => {
+            until_refused(&mut cluster, node, &disk).await;
+            until_disk_is_named(&cluster, node).await;
+        }
         Filling::AtOnce => load.until_acknowledged(50).await,
     }
 
@@ -157,4 +160,17 @@ async fn until_refused(cluster: &mut Cluster, node: NodeId, disk: &SmallDisk) {
     assert!(free > 8 << 20, "{free} bytes are free");
     assert!(!disk.path().join("node-1/reserve").exists());
     assert!(cluster.ended(node).unwrap().is_none());
+}
+
+/// Waits until the status and the readiness of the node name the disk as the problem.
+async fn until_disk_is_named(cluster: &Cluster, node: NodeId) {
+    wait_for("the status and /readyz name the disk", async || {
+        let (_, status) = cluster.get(node, "/v1/status").await.ok()?;
+        let (code, checks) = cluster.get(node, "/readyz").await.ok()?;
+        let is_in_status = status.contains(r#""disk":"the disk is "#);
+        let is_in_checks = checks.contains("[-]disk_space failed: the disk is ");
+        (is_in_status && is_in_checks && code == 503).then_some(())
+    })
+    .await
+    .unwrap();
 }
