@@ -65,11 +65,15 @@ impl CompilerProcess {
         self
     }
 
-    /// Blocks until the process has compiled `code`.
+    /// Blocks until the process has compiled `code`, or until `is_needed` returns false.
     ///
     /// # Errors
-    /// A [`Fault`] if the process fails or exceeds a limit.
-    pub(crate) fn compile(&self, code: &[u8]) -> Result<Vec<u8>, Fault> {
+    /// A [`Fault`] if the process fails, exceeds a limit, or is no longer needed.
+    pub(crate) fn compile(
+        &self,
+        code: &[u8],
+        is_needed: impl Fn() -> bool,
+    ) -> Result<Vec<u8>, Fault> {
         let failed = |error: io::Error| {
             let program = self.program.display();
             Fault::new(format!("run the compiler {program}: {error}"))
@@ -88,7 +92,7 @@ impl CompilerProcess {
             scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(code)));
             let compiled = scope.spawn(move || read_all(stdout));
             let errors = scope.spawn(move || read_all(stderr));
-            let status = self.wait(&mut child).map_err(failed)?;
+            let status = self.wait(&mut child, is_needed).map_err(failed)?;
             let compiled = compiled.join().unwrap_or_default();
             let errors = errors.join().unwrap_or_default();
             match status {
@@ -102,8 +106,12 @@ impl CompilerProcess {
         })
     }
 
-    /// Waits until the process ends. Kills it if it exceeds a limit, and returns the reason.
-    fn wait(&self, child: &mut Child) -> io::Result<Result<ExitStatus, String>> {
+    /// Waits until the process ends. If it has to be killed, returns the reason.
+    fn wait(
+        &self,
+        child: &mut Child,
+        is_needed: impl Fn() -> bool,
+    ) -> io::Result<Result<ExitStatus, String>> {
         let start = Instant::now();
         loop {
             if let Some(status) = child.try_wait()? {
@@ -113,6 +121,8 @@ impl CompilerProcess {
                 format!("it took longer than {:?}", self.time_max)
             } else if resident_bytes(child.id()) > self.memory_bytes_max {
                 format!("it took more than {} MiB of memory", self.memory_bytes_max >> 20)
+            } else if !is_needed() {
+                "it is no longer needed".to_owned()
             } else {
                 thread::sleep(CHECK_INTERVAL);
                 continue;
@@ -151,9 +161,9 @@ mod tests {
 
     #[test]
     fn process_gets_the_module_and_returns_code_or_error() {
-        let compiled = shell("echo compiled; cat").compile(b"module");
+        let compiled = shell("echo compiled; cat").compile(b"module", || true);
         assert_eq!(compiled, Ok(b"compiled\nmodule".to_vec()));
-        let failed = shell("echo too odd >&2; exit 3").compile(b"module");
+        let failed = shell("echo too odd >&2; exit 3").compile(b"module", || true);
         let fault = failed.expect_err("it fails");
         assert_eq!(fault.message, "the compiler failed (exit status: 3): too odd");
     }
@@ -162,11 +172,11 @@ mod tests {
     fn process_that_exceeds_a_limit_is_killed() {
         // `tail` keeps a line in memory, and this one never ends.
         let greedy = shell("exec tail /dev/zero").limit_memory(64 << 20);
-        let fault = greedy.compile(b"").expect_err("it is killed");
+        let fault = greedy.compile(b"", || true).expect_err("it is killed");
         assert_eq!(fault.message, "the compiler was killed: it took more than 64 MiB of memory");
         let slow =
             CompilerProcess { time_max: Duration::from_millis(50), ..shell("exec sleep 60") };
-        let fault = slow.compile(b"").expect_err("it is killed");
+        let fault = slow.compile(b"", || true).expect_err("it is killed");
         assert_eq!(fault.message, "the compiler was killed: it took longer than 50ms");
     }
 }

@@ -107,7 +107,7 @@ impl Engine {
     /// with `tracing`.
     ///
     /// # Errors
-    /// A [`Fault`] if this machine cannot run modules. Possible reasons are the processor, too
+    /// A [`Fault`] if this server cannot run modules. Possible reasons are the processor, too
     /// little address space, or a ban on executable memory.
     ///
     /// # Panics
@@ -297,13 +297,21 @@ impl Engine {
         if lock(&self.modules).set_limits(hash, admission_limits) {
             return Ok(Ok(manifest));
         }
-        let code = self.compile(hash, code, &manifest)?;
+        let code = match self.compile(hash, code, &manifest) {
+            Ok(code) => code,
+            // Another thread was faster.
+            Err(_) if lock(&self.modules).set_limits(hash, admission_limits) => {
+                return Ok(Ok(manifest));
+            }
+            Err(fault) => return Err(fault),
+        };
         let loaded = LoadedModule { manifest: manifest.clone(), code, limits: admission_limits };
         lock(&self.modules).insert(hash, loaded);
         Ok(Ok(manifest))
     }
 
-    /// Compiles a module, or loads its code from the cache.
+    /// Compiles a module, or loads its code from the cache. [`Modules::load`] and
+    /// [`Modules::load_ahead`] may compile the same module at once. The slower one fails.
     fn compile(
         &self,
         hash: ModuleHash,
@@ -316,7 +324,7 @@ impl Engine {
             None => {
                 let compiled = match &self.compiler {
                     Some(process) => process
-                        .compile(code)
+                        .compile(code, || !self.is_loaded(hash))
                         .map_err(|fault| Fault::new(format!("compile module {hash}: {fault}")))?,
                     None => compile_with(&self.engine, code).map_err(fault)?,
                 };

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex, mpsc};
 
 use quorate_core::module::{Export, ModuleLimits, Modules as _};
-use quorate_engine::{CodeCache, CodeKey, Config, Engine, EngineKey, FileCache};
+use quorate_engine::{CodeCache, CodeKey, CompilerProcess, Config, Engine, EngineKey, FileCache};
 
 use crate::common::{FUEL, apply, assemble, hash, load, pair, response, writes};
 
@@ -242,5 +242,25 @@ fn load_does_not_wait_for_load_ahead() {
         end.send(()).unwrap();
         assert!(slow.join().unwrap().unwrap().is_ok());
         assert!(engine.is_loaded(hash) && engine.is_loaded(other));
+    });
+}
+
+#[test]
+fn compiler_stops_when_another_one_has_compiled_its_module() {
+    let folder = tempfile::tempdir().unwrap();
+    let (code, limits) = (assemble(&wat(1)), ModuleLimits::default());
+    fs::write(folder.path().join("compiled"), quorate_engine::compile(&code).unwrap()).unwrap();
+    // The first compiler is slow, and fails unless it is killed.
+    let script = "cd $0; if mkdir first; then exec sleep 8; else cat compiled; fi";
+    let compiler =
+        CompilerProcess::new("/bin/sh", &["-c", script, folder.path().to_str().unwrap()]);
+    let engine = Engine::new(Config::default()).unwrap().with_compiler(compiler);
+    std::thread::scope(|scope| {
+        let slow = scope.spawn(|| engine.load_ahead(hash(&code), &code, &limits));
+        while !folder.path().join("first").exists() && !slow.is_finished() {
+            std::thread::yield_now();
+        }
+        let loaded = engine.load(hash(&code), &code, &limits).unwrap();
+        assert_eq!(slow.join().unwrap(), Ok(loaded));
     });
 }
