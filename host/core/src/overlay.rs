@@ -66,12 +66,13 @@ impl Overlay {
     }
 
     /// Adds writes that replace older ones with the same key.
-    pub fn merge(&mut self, mut newer: Self) {
-        // `append` visits the keys of both maps once. `extend` searches for each new key.
-        if newer.len() >= self.len() {
-            self.writes.append(&mut newer.writes);
-        } else {
-            self.writes.extend(newer.writes);
+    pub fn merge(&mut self, newer: Self) {
+        // Move the writes of the smaller overlay.
+        if newer.len() <= self.len() {
+            return self.writes.extend(newer.writes);
+        }
+        for (key, older) in std::mem::replace(&mut self.writes, newer.writes) {
+            self.writes.entry(key).or_insert(older);
         }
     }
 

@@ -12,7 +12,7 @@ use crate::meter::{ApplyPhase, Meter, PhaseGuard};
 use crate::module::{Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap};
 use crate::module_input::CallHeader;
 use crate::overlay::Overlay;
-use crate::records::{NotActivated, Timer};
+use crate::records::{NotActivated, Timer, half_hash};
 use crate::result::{EndReason, Response};
 use crate::state::{Fault, StateView};
 
@@ -224,13 +224,12 @@ impl EntryExecutor<'_> {
     /// Returns the header of the next call. Each call has its own random seed.
     fn call_header(&self, session: Option<SessionId>) -> CallHeader {
         let OperationId { index, position } = self.operation.id;
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(&self.seed);
-        hasher.update(&index.to_be_bytes());
-        hasher.update(&position.to_be_bytes());
-        hasher.update(&self.operation.calls.to_be_bytes());
-        let mut seed = [0; 16];
-        seed.copy_from_slice(&hasher.finalize().as_bytes()[..16]);
+        let mut source = [0; 32];
+        source[..16].copy_from_slice(&self.seed);
+        source[16..24].copy_from_slice(&index.to_be_bytes());
+        source[24..28].copy_from_slice(&position.to_be_bytes());
+        source[28..].copy_from_slice(&self.operation.calls.to_be_bytes());
+        let seed = half_hash(&source);
         CallHeader { time_us: self.meta.time_us, index, position, seed, session }
     }
 
