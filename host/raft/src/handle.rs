@@ -309,9 +309,12 @@ impl Consensus {
     pub fn quorum_clocks_us(&self, own_us: u64) -> Option<Vec<u64>> {
         let now = self.driver.now();
         let (own, voters) = self.own_id_and_voters();
-        let clock = |node: &NodeId| match *node == own {
-            true => Some(own_us),
-            false => self.reports.of(*node, now).map(|report| report.wall_us),
+        let clock = |node: &NodeId| {
+            if *node == own {
+                Some(own_us)
+            } else {
+                self.reports.of(*node, now).map(|report| report.wall_us)
+            }
         };
         let is_known = voters.is_quorum(|node| clock(node).is_some());
         is_known.then(|| voters.newest().iter().filter_map(clock).collect())

@@ -324,9 +324,10 @@ impl Drop for Transfer {
         let now = inner.driver.now();
         // After a complete transfer, the receiver needs the log since the snapshot. It gets as much
         // time to copy the log as the log has had to grow.
-        let time = match self.finished {
-            true => now.duration_since(inner.created),
-            false => inner.options.resume_window,
+        let time = if self.finished {
+            now.duration_since(inner.created)
+        } else {
+            inner.options.resume_window
         };
         transfers.kept_until = transfers.kept_until.max(Some(now + time));
     }

@@ -59,10 +59,7 @@ fn look(random: &mut ChaCha12Rng, view: &dyn StateView, model: &Model) {
         let mut first = Vec::new();
         let mut visit = |key: &[u8], _: &Value| {
             first.push(key.to_vec());
-            match first.len() < limit {
-                true => Visit::More,
-                false => Visit::Stop,
-            }
+            if first.len() < limit { Visit::More } else { Visit::Stop }
         };
         view.scan(&start, end, order, &mut visit).unwrap();
         assert!(first.iter().eq(expected.iter().take(limit).map(|(k, _)| *k)));
