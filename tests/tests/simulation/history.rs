@@ -139,6 +139,11 @@ impl History {
         answered.filter(|command| command.outcome != Outcome::Unknown).count()
     }
 
+    /// Returns true if there are enough answers for the checks to mean something.
+    pub fn has_enough_answers(&self) -> bool {
+        self.answered() >= ACKED_MIN && self.events().reads.len() >= READS_MIN
+    }
+
     /// Adds an answered query. `invoked` is the tick at its start.
     pub fn read(&self, query: Query, invoked: u64, value: u64, index: u64) {
         let returned = self.trace.tick();
@@ -152,9 +157,6 @@ impl History {
         let acked = events.commands.values().filter(is_known).count();
         let summary =
             Summary { acked, unknown: events.commands.len() - acked, reads: events.reads.len() };
-        if summary.acked < ACKED_MIN || summary.reads < READS_MIN {
-            self.trace.violation(format_args!("too few requests: {summary}"));
-        }
         let results = [
             exactly_once::check(&events, final_state),
             witness::check(&events, final_state),

@@ -100,6 +100,7 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     // No more faults: all clients must end, the members must be as planned, and all nodes must become
     // equal.
     trace.event("run", "no more faults");
+    wait_for_answers(&history, &trace).await;
     stop.send_replace(true);
     let mut ended = Vec::new();
     for worker in workers {
@@ -115,6 +116,18 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
         cluster.check_deployments(final_state.data_version);
     }
     last.map_or_else(String::new, |final_state| history.check(&final_state).to_string())
+}
+
+/// Lets the clients go on until they have enough answers. The faults may have kept the cluster from
+/// serving for almost the whole run.
+async fn wait_for_answers(history: &History, trace: &Trace) {
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    while !history.has_enough_answers() {
+        if Instant::now() > deadline {
+            return trace.violation("liveness: the clients get too few answers");
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// Waits until the members are as planned, and removed nodes have stopped.
