@@ -339,6 +339,8 @@ async fn node_refuses_a_snapshot_with_a_module_that_it_cannot_compile() {
     let (mut client, _) = cluster.create_session().await;
     let leader = cluster.leader().await;
     let behind = cluster.follower(leader);
+    // Otherwise the node would meet the fault when it applies the rest of its log.
+    cluster.wait_until_equal().await;
     let disk = cluster.stop_node(behind).await;
     for request in 1..=1_400 {
         let outcome = client.call(request, set("a", &request.to_string())).await;
