@@ -48,15 +48,17 @@ pub(super) async fn check(
             () = driver.sleep(settings.timing.election_min) => None,
         }
     }));
-    for (peer, answer) in answers.await.into_iter().flatten() {
-        if answer.cluster != local_node.cluster() {
-            // This data was moved to a new cluster, and the original may still run in the old one.
-            continue;
-        }
-        // Another process must have answered: this one refuses calls until it takes part.
-        if answer.name == local_node.name() {
-            return Err(Error::RunsElsewhere { node: peer, address: answer.client });
-        }
+    let mut answers: Vec<_> = answers.await.into_iter().flatten().collect();
+    // If this data was moved to a new cluster, the original may still run in the old one.
+    answers.retain(|(_, answer)| answer.cluster == local_node.cluster());
+    // Look for another process first, because a copy of a running node is usually older, too. This
+    // process cannot have answered: it refuses calls until it takes part.
+    if let Some((node, answer)) =
+        answers.iter().find(|(_, answer)| answer.name == local_node.name())
+    {
+        return Err(Error::RunsElsewhere { node: *node, address: answer.client.clone() });
+    }
+    for (peer, answer) in answers {
         if answer.is_removed {
             return Err(Error::Removed(removed()));
         }

@@ -78,3 +78,12 @@ async fn old_copy_that_started_alone_gets_no_entries() {
     let mut others = cluster.hosts.iter().filter(|(id, _)| **id != node);
     assert!(others.all(|(_, host)| !host.has_failed()));
 }
+
+/// The hint for an older copy is to start the newest data directory, which would run the node twice.
+#[tokio::test(start_paused = true)]
+async fn older_copy_learns_that_its_node_runs() {
+    let OldCopy { mut cluster, node, old, newest, .. } = OldCopy::create().await;
+    cluster.start_node(node, newest).await;
+    let error = cluster.try_start_node(node, old, |_| ()).await.unwrap_err();
+    assert!(matches!(error, Error::RunsElsewhere { .. }), "{error}");
+}
