@@ -44,6 +44,7 @@ impl fmt::Debug for Consensus {
 /// The leader, as far as this node knows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Leadership {
+    /// The newest term on disk. A follower may already know the `leader` of a later term.
     pub term: u64,
     pub is_leader: bool,
     pub leader: Option<NodeId>,

@@ -184,22 +184,25 @@ impl Invariants {
         let mut leadership = consensus.watch_leadership();
         loop {
             let now = *leadership.borrow_and_update();
-            self.check_leadership(id, now);
+            self.check_leadership(id, now, &consensus);
             if leadership.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    fn check_leadership(&self, id: u64, now: Leadership) {
+    fn check_leadership(&self, id: u64, now: Leadership, consensus: &Consensus) {
         let Leadership { term, is_leader, leader } = now;
         self.trace.event(
             Party::Node(id),
             format_args!("has term {term}, is leader: {is_leader}, leader: {leader:?}"),
         );
-        let leader = if is_leader { Some(id) } else { leader };
+        // A follower may know a leader before the term of this leader is on its disk.
+        let status = consensus.status();
+        let (leader_term, leader) =
+            if is_leader { (term, Some(id)) } else { (status.term, status.leader) };
         let mut seen = self.seen();
-        let is_new = leader.map(|leader| seen.election_safety.observe(term, leader, id));
+        let is_new = leader.map(|leader| seen.election_safety.observe(leader_term, leader, id));
         let term = seen.votes.term(id, term);
         drop(seen);
         match is_new {
