@@ -1,7 +1,7 @@
 //! `cargo xtask soak`: runs the tests that take too long for `cargo xtask test`.
 //!
-//! These tests have the attribute `#[ignore = "soak"]`. Each one runs in a process of its own, with
-//! a random `QUORATE_SEED`.
+//! These tests have the attribute `#[ignore = "soak"]`. Each one runs in a process of its own. Its
+//! `QUORATE_SEED` is first the seed of the run, and then a random one.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ pub(crate) struct SoakArgs {
     all: bool,
     /// Repeat the run that printed this seed
     #[arg(long)]
-    seed: Option<u64>,
+    seed: Option<u32>,
     /// Run only tests whose name contains this text
     filter: Option<String>,
 }
@@ -44,25 +44,28 @@ pub(crate) fn run(arguments: &SoakArgs) -> Result<()> {
         tests.retain(|test| test.name.contains(filter.as_str()));
     }
     ensure!(!tests.is_empty(), "no long test has this name");
-    let seed = arguments.seed.unwrap_or_else(|| fastrand::u32(..).into());
+    let seed = arguments.seed.unwrap_or_else(|| fastrand::u32(..));
     println!("{} tests; --seed {seed} repeats this run", tests.len());
 
-    let mut random = fastrand::Rng::with_seed(seed);
+    let mut random = fastrand::Rng::with_seed(seed.into());
     if !arguments.all {
+        // Cargo lists the tests in no fixed order.
+        tests.sort_by(|a, b| (&a.executable, &a.name).cmp(&(&b.executable, &b.name)));
         random.shuffle(&mut tests);
     }
     let end = Instant::now() + Duration::from_secs(60 * arguments.minutes);
-    let queue = Mutex::new((VecDeque::from(tests), random));
+    let tests: VecDeque<_> = tests.into_iter().map(|test| (test, seed)).collect();
+    let queue = Mutex::new((tests, random));
     let next = || {
         let (tests, random) = &mut *queue.lock().ok()?;
-        let test = tests.pop_front()?;
+        let (test, seed) = tests.pop_front()?;
         if !arguments.all {
             if Instant::now() >= end {
                 return None;
             }
-            tests.push_back(test.clone());
+            tests.push_back((test.clone(), random.u32(..)));
         }
-        Some((test, random.u32(..)))
+        Some((test, seed))
     };
     let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
