@@ -2,7 +2,7 @@
 //! write is flushed to disk on a majority before its response.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,9 +10,9 @@ use anyhow::{Context, Result};
 use clap::ValueEnum;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use quorate_tests::wait_for;
+use quorate_tests::DEADLINE;
 use serde_json::{Map, Value};
-use tokio::time::timeout;
+use tokio::time::{interval, timeout};
 
 use crate::closed_loop::{
     self, Connection, Phase, Request, WARM_UP, creations_per_second, key, random_keys,
@@ -32,14 +32,17 @@ use zookeeper::ZooKeeper;
 
 /// Connections that share the requests.
 const CONNECTIONS: usize = 8;
-/// After a failover, a client tries again if it gets no response for this long.
-const ATTEMPT_TIME: Duration = Duration::from_millis(200);
+/// Time between the attempts to write while there is no leader.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(25);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// Systems to measure
     #[arg(long, value_enum, value_delimiter = ',', default_value = "quorate,etcd,zookeeper,nats")]
     systems: Vec<SystemName>,
+    /// Another build of `quorate`, which is measured in turn with the systems
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
     /// Writes in flight. Each number is measured.
     #[arg(long, value_delimiter = ',', default_value = "1,64,256,1024")]
     writes: Vec<usize>,
@@ -63,6 +66,8 @@ pub(crate) struct Arguments {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum SystemName {
     Quorate,
+    #[value(hide = true)]
+    Baseline,
     Etcd,
     #[value(name = "zookeeper")]
     ZooKeeper,
@@ -85,12 +90,20 @@ type Results = BTreeMap<(&'static str, usize, SystemName), Vec<Values>>;
 pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<()> {
     let mut results = Results::new();
     let mut systems = arguments.systems.clone();
+    if arguments.baseline.is_some() {
+        systems.insert(0, SystemName::Baseline);
+    }
     let keys = arguments.keys;
     for round in 1..=arguments.rounds {
         for &system in &systems {
             eprintln!("round {round} of {}: {}", arguments.rounds, name(system));
             let rows = match system {
                 SystemName::Quorate => measure(cluster::start(binary).await?, arguments).await,
+                SystemName::Baseline => {
+                    let baseline =
+                        arguments.baseline.as_deref().context("--baseline is missing")?;
+                    measure(cluster::start(Some(baseline)).await?, arguments).await
+                }
                 SystemName::Etcd => measure(Servers::<Etcd>::start(keys).await?, arguments).await,
                 SystemName::ZooKeeper => {
                     measure(Servers::<ZooKeeper>::start(keys).await?, arguments).await
@@ -179,28 +192,32 @@ async fn failover<G: ServerGroup>(servers: &mut G) -> Result<Duration> {
     others.remove(leader);
     let started = Instant::now();
     servers.kill(leader)?;
-    wait_for("another server accepts a write", async || {
-        let attempts = others.iter().map(|address| write::<G::Client>(address));
-        let mut attempts: FuturesUnordered<_> = attempts.collect();
-        while let Some(written) = attempts.next().await {
-            if written.is_ok() {
-                return Some(());
+    timeout(DEADLINE, write_to_any::<G::Client>(&others)).await.context("no write succeeds")?;
+    Ok(started.elapsed())
+}
+
+/// Begins writes at all servers again and again, until one succeeds. No attempt is cancelled, because a
+/// slow disk cannot be told from a lost request.
+async fn write_to_any<C: Connection>(addresses: &[String]) {
+    let mut ticks = interval(ATTEMPT_INTERVAL);
+    let mut attempts = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            _ = ticks.tick() => attempts.extend(addresses.iter().map(|address| write::<C>(address))),
+            Some(written) = attempts.next() => {
+                if written.is_ok() {
+                    return;
+                }
             }
         }
-        None
-    })
-    .await?;
-    Ok(started.elapsed())
+    }
 }
 
 /// Connects to a server and writes a key.
 async fn write<C: Connection>(address: &str) -> Result<()> {
-    let write = async {
-        let mut connection = C::open(address).await?;
-        connection.send(1, Request::Set(key(0)))?;
-        connection.response().await.map(drop)
-    };
-    timeout(ATTEMPT_TIME, write).await?
+    let mut connection = C::open(address).await?;
+    connection.send(1, Request::Set(key(0)))?;
+    connection.response().await.map(drop)
 }
 
 /// Returns the CPU time of all servers.
