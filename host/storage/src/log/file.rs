@@ -207,10 +207,10 @@ fn write_transaction<'a>(
     committed: Option<LogPosition>,
 ) -> Result<u64, Error> {
     let mut transaction = database.begin_write()?;
-    let (mut has_vote, mut has_purge) = (false, false);
+    let (mut has_new_vote, mut has_purge) = (false, false);
     let mut tables = Tables::open(&transaction)?;
     for write in writes {
-        has_vote |= matches!(write, LogWrite::Vote(_));
+        has_new_vote |= tables.is_new_vote(write)?;
         has_purge |= matches!(write, LogWrite::Purge(_));
         tables.write(write)?;
     }
@@ -220,8 +220,8 @@ fn write_transaction<'a>(
     // time. With a reader, the next commit frees them. Only a purge must make room at once.
     let _reader = if has_purge { None } else { Some(database.begin_read()?) };
     // After a crash, redb drops the last commit if that was made in one phase and is damaged. A
-    // vote must not be lost this way.
-    transaction.set_two_phase_commit(has_vote);
+    // new vote must not be lost this way, or the node could vote twice in one term.
+    transaction.set_two_phase_commit(has_new_vote);
     transaction.commit()?;
     Ok(bytes)
 }
@@ -242,6 +242,14 @@ impl<'t> Tables<'t> {
             builder.push_from(&frame, frame.end())?;
         }
         Ok(Self { frames: transaction.open_table(FRAMES)?, meta, builder, bytes: 0 })
+    }
+
+    /// Returns true for a vote with another term or node than the stored one. openraft saves each vote a
+    /// second time when its candidate has won.
+    fn is_new_vote(&self, write: &LogWrite) -> Result<bool, Error> {
+        let LogWrite::Vote(vote) = write else { return Ok(false) };
+        let stored = get_meta(&self.meta, "vote", Vote::decode)?;
+        Ok(stored.is_none_or(|stored| (stored.term, stored.node) != (vote.term, vote.node)))
     }
 
     fn write(&mut self, write: &LogWrite) -> Result<(), Error> {

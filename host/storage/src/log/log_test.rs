@@ -153,6 +153,19 @@ async fn a_vote_is_committed_in_two_phases_and_an_append_in_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_vote_for_another_term_or_node_needs_two_syncs() {
+    let won = Vote { is_committed: true, ..vote(1) };
+    for (next, syncs) in [(won, 1), (Vote { term: 2, ..won }, 2), (Vote { node: 2, ..won }, 2)] {
+        let disk = MemoryDisk::new();
+        let log = open(&disk);
+        log.save_vote(vote(1)).await.unwrap();
+        // The second sync fails.
+        disk.arm(Some(Fault::Sync(1)));
+        assert_eq!(log.save_vote(next).await.is_ok(), syncs == 1, "{next:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_full_disk_stops_the_log_and_loses_nothing_acknowledged() {
     let disk = MemoryDisk::new();
     let log = open_with(&disk, small(0));
