@@ -196,8 +196,8 @@ async fn failover<G: ServerGroup>(servers: &mut G) -> Result<Duration> {
     Ok(started.elapsed())
 }
 
-/// Begins writes at all servers again and again, until one succeeds. No attempt is cancelled, because a
-/// slow disk cannot be told from a lost request.
+/// Begins writes at all servers again and again, until one succeeds. Earlier attempts keep running,
+/// because on a slow disk their responses come late.
 async fn write_to_any<C: Connection>(addresses: &[String]) {
     let mut ticks = interval(ATTEMPT_INTERVAL);
     let mut attempts = FuturesUnordered::new();

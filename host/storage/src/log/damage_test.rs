@@ -134,7 +134,7 @@ async fn truncated_file_is_refused() {
 
 /// After a crash, redb takes a commit with a wrong checksum for an interrupted one, and goes back
 /// to the commit before. It cannot tell this from damage. But it must never lose more than one
-/// commit, and never a vote, because new votes are committed in two phases.
+/// commit, and never a new vote, because that is committed in two phases.
 #[tokio::test(start_paused = true)]
 async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
     let disk = MemoryDisk::new();
