@@ -82,9 +82,9 @@ impl Reserve {
         }
     }
 
-    /// Checks the free disk space. Removes the reserve file if less than its size is free beside
-    /// the bytes that will be written. Creates the file again when three times its size is free.
-    /// Blocks.
+    /// Checks the free disk space. Removes the reserve file if less than its size is free, and
+    /// creates it again when three times its size is free. The space for bytes that will be
+    /// written does not count as free. Blocks.
     ///
     /// # Errors
     /// If the free space is unknown, or the file cannot be removed. A file that cannot be created
@@ -96,17 +96,18 @@ impl Reserve {
         }
         let free = disk.free_bytes()?;
         let is_held = disk.exists(FILE)?;
-        let left = free.saturating_add(needs.reusable);
-        let left = left.saturating_sub(needs.unwritten.saturating_mul(2));
+        let promised = needs.unwritten.saturating_mul(2);
+        let left = free.saturating_add(needs.reusable).saturating_sub(promised);
+        let plenty = bytes.saturating_mul(3).saturating_add(promised);
         if left < *bytes {
             if is_held {
                 disk.remove(FILE)?;
             }
             // The next check counts the space that the reserve file took.
             self.set(if left < bytes / 4 && !is_held { Level::Full } else { Level::Low }, free);
-        } else if is_held || needs.reusable >= bytes.saturating_mul(3) {
+        } else if is_held || needs.reusable >= plenty {
             self.set(Level::Enough, free);
-        } else if free >= bytes.saturating_mul(3) {
+        } else if free >= plenty {
             match disk.allocate(FILE, *bytes) {
                 Ok(()) => self.set(Level::Enough, free),
                 Err(error) => {
@@ -185,6 +186,31 @@ mod tests {
         assert!(!reserve.is_low());
         reserve.look(Needs { unwritten: 401, ..NOTHING }).unwrap();
         assert!(reserve.is_low() && !disk.exists(FILE).unwrap());
+    }
+
+    /// Removing the file frees its space. That alone must not make the node accept data again.
+    #[test]
+    fn reserve_is_not_created_in_space_that_accepted_data_needs() {
+        let disk = MemoryDisk::new();
+        let reserve = reserve(&disk, 300);
+        reserve.look(NOTHING).unwrap();
+        for _ in 0..2 {
+            reserve.look(Needs { unwritten: 60, ..NOTHING }).unwrap();
+            assert!(reserve.is_low() && !disk.exists(FILE).unwrap());
+        }
+        reserve.look(NOTHING).unwrap();
+        assert!(!reserve.is_low() && disk.exists(FILE).unwrap());
+    }
+
+    #[test]
+    fn reusable_space_that_accepted_data_needs_does_not_count() {
+        let disk = MemoryDisk::new();
+        let reserve = reserve(&disk, 300);
+        reserve.look(NOTHING).unwrap();
+        for _ in 0..2 {
+            reserve.look(Needs { reusable: 300, unwritten: 210 }).unwrap();
+            assert!(reserve.is_low());
+        }
     }
 
     /// A file does not shrink when data is deleted. New data overwrites the deleted data.
