@@ -240,7 +240,7 @@ fn print(results: &Results, output: Output) {
         let medians = (0..rounds[0].len()).map(|column| {
             let mut values: Vec<f64> = rounds.iter().map(|values| values[column].1).collect();
             values.sort_unstable_by(f64::total_cmp);
-            let median = values[values.len() / 2];
+            let median = f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]);
             if median < 100.0 { (median * 100.0).round() / 100.0 } else { median.round() }
         });
         match output {
