@@ -1,11 +1,14 @@
 //! Outcomes and fuel, which must be equal on all nodes. A change here needs a new engine level.
 
+use std::io::Write as _;
+
 use quorate_core::module::{CallResult, Export, ModuleLimits, ModuleReturn, Modules as _, Trap};
 use quorate_engine::{Config, Engine};
 
 use crate::common::probe::{DATA, DELETE_RANGE, GET, OUT, PUT, SCAN, input};
 use crate::common::{
-    FUEL, MapState, apply, apply_function, load, module, pair, probe, writes_over,
+    FUEL, MapState, apply, apply_function, load, module, module_with, pair, probe, writes,
+    writes_over,
 };
 
 /// Returns name, module and input of each case.
@@ -107,4 +110,48 @@ fn nan_always_has_the_same_bits() {
     ];
     let ran = run(&engine, &wat, &input);
     assert_eq!(ran.outcome, Ok(ModuleReturn::Success(expected.concat())));
+}
+
+/// wasmtime gives the memory of an instance to the next one, and resets only the pages that were
+/// written. It must also find the pages that Linux has swapped out or is moving just then.
+#[test]
+#[ignore = "soak"]
+fn new_instance_has_clean_memory_while_linux_moves_pages() {
+    let compact_memory = || std::fs::write("/proc/sys/vm/compact_memory", "1");
+    if let Err(error) = compact_memory() {
+        // The test runner captures the output of `eprintln!`, but not of this.
+        let _ = writeln!(std::io::stderr(), "SKIPPED: Linux does not compact its memory: {error}");
+        return;
+    }
+    // Traps if a page is marked, and marks all pages of the first 4 MiB.
+    let wat = module_with(
+        "",
+        "(memory (export \"memory\") 64 64)",
+        &apply_function(&format!(
+            "(local $page i32)
+             (loop $pages
+                 (if (i32.load8_u offset=8 (local.get $page)) (then unreachable))
+                 (i32.store8 offset=8 (local.get $page) (i32.const 1))
+                 (local.set $page (i32.add (local.get $page) (i32.const 4096)))
+                 (br_if $pages (i32.lt_u (local.get $page) (i32.const 0x400000))))
+             {}",
+            pair(0, 1)
+        )),
+    );
+    for _ in 0..100 {
+        // A new engine has new pages, which Linux has not moved yet.
+        let engine = Engine::new(Config::default()).unwrap();
+        let hash = load(&engine, &wat);
+        let run_new_instance = || {
+            let mut instance = engine.instantiate(hash, &ModuleLimits::default()).unwrap();
+            let result = instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
+            assert!(result.outcome.is_ok(), "a page has the mark of the previous instance");
+        };
+        run_new_instance();
+        let compaction = std::thread::spawn(compact_memory);
+        while !compaction.is_finished() {
+            run_new_instance();
+        }
+        compaction.join().unwrap().unwrap();
+    }
 }
