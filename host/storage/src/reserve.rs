@@ -96,18 +96,18 @@ impl Reserve {
         }
         let free = disk.free_bytes()?;
         let is_held = disk.exists(FILE)?;
-        let promised = needs.unwritten.saturating_mul(2);
-        let left = free.saturating_add(needs.reusable).saturating_sub(promised);
-        let plenty = bytes.saturating_mul(3).saturating_add(promised);
+        let unwritten_space = needs.unwritten.saturating_mul(2);
+        let left = free.saturating_add(needs.reusable).saturating_sub(unwritten_space);
+        let enough_space = bytes.saturating_mul(3).saturating_add(unwritten_space);
         if left < *bytes {
             if is_held {
                 disk.remove(FILE)?;
             }
             // The next check counts the space that the reserve file took.
             self.set(if left < bytes / 4 && !is_held { Level::Full } else { Level::Low }, free);
-        } else if is_held || needs.reusable >= plenty {
+        } else if is_held || needs.reusable >= enough_space {
             self.set(Level::Enough, free);
-        } else if free >= plenty {
+        } else if free >= enough_space {
             match disk.allocate(FILE, *bytes) {
                 Ok(()) => self.set(Level::Enough, free),
                 Err(error) => {
@@ -188,7 +188,8 @@ mod tests {
         assert!(reserve.is_low() && !disk.exists(FILE).unwrap());
     }
 
-    /// Removing the file frees its space. That alone must not make the node accept data again.
+    /// The first check removes the file, which frees its space. The second check must still refuse
+    /// new data.
     #[test]
     fn reserve_is_not_created_in_space_that_accepted_data_needs() {
         let disk = MemoryDisk::new();

@@ -7,8 +7,7 @@ use quorate_engine::{Config, Engine};
 
 use crate::common::probe::{DATA, DELETE_RANGE, GET, OUT, PUT, SCAN, input};
 use crate::common::{
-    FUEL, MapState, apply, apply_function, load, module, module_with, pair, probe, writes,
-    writes_over,
+    FUEL, MapState, apply, apply_function, load, module, module_with, pair, probe, writes_over,
 };
 
 /// Returns name, module and input of each case.
@@ -141,10 +140,8 @@ fn new_instance_has_clean_memory_while_linux_moves_pages() {
     for _ in 0..100 {
         // A new engine has new pages, which Linux has not moved yet.
         let engine = Engine::new(Config::default()).unwrap();
-        let hash = load(&engine, &wat);
         let run_new_instance = || {
-            let mut instance = engine.instantiate(hash, &ModuleLimits::default()).unwrap();
-            let result = instance.call(Export::Apply, b"", FUEL, &mut writes()).unwrap();
+            let result = run(&engine, &wat, b"");
             assert!(result.outcome.is_ok(), "a page has the mark of the previous instance");
         };
         run_new_instance();
