@@ -13,6 +13,7 @@ mod members;
 mod network;
 mod production;
 mod recovery;
+mod releases;
 mod scenarios;
 mod security;
 mod upgrades;
