@@ -17,6 +17,8 @@ use std::sync::Arc;
 use quorate_protocol::{RequestId, SessionId, SessionSecret};
 use tokio::runtime::Runtime;
 
+#[doc(hidden)]
+pub use crate::compat::blocking::*;
 use crate::{
     AppliedCommand, CallError, ClientBuilder, CloseError, ConnectError, ConnectionState,
     QueryAnswer, ServerRequest, Topology,

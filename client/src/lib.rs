@@ -23,7 +23,8 @@
 //! # Encryption
 //!
 //! A secure cluster accepts only clients with a key. `quorate identity client` creates one, and
-//! [`CurveTransport`] uses it.
+//! [`CurveTransport`] uses it. Without encryption, the client uses [`ZmqTransport`], which must
+//! connect only to trusted nodes. [`PlainTransport`] is the alternative.
 //!
 //! # Features
 //!
@@ -41,6 +42,7 @@
 pub mod blocking;
 mod builder;
 mod client;
+mod compat;
 mod error;
 mod events;
 mod handlers;
@@ -55,6 +57,8 @@ mod typed;
 
 pub use builder::ClientBuilder;
 pub use client::{AppliedCommand, Client, ConnectionState, QueryAnswer, Topology};
+#[doc(hidden)]
+pub use compat::*;
 pub use error::{
     AttemptError, CallError, CallRejection, CloseError, ConnectError, KeyFileError,
     NotAppliedReason, SessionEndReason, StaleQueryError, TransportError,
@@ -66,6 +70,8 @@ pub use quorate_protocol as protocol;
 pub use quorate_zmtp::curve;
 pub use randomness::{OsRandomness, Randomness, SeededRandomness};
 pub use requests::{ServerRequest, ServerRequests};
-pub use transport::{CurveTransport, NodeConnection, Transport, ZmqTransport, connect_tcp};
+pub use transport::{
+    CurveTransport, NodeConnection, PlainTransport, Transport, ZmqTransport, connect_tcp,
+};
 #[cfg(feature = "typed")]
 pub use typed::TypedCallError;

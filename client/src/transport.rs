@@ -2,6 +2,7 @@
 
 mod connection;
 mod curve;
+mod plain;
 mod tcp;
 mod zmq;
 
@@ -9,6 +10,7 @@ use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 
 pub use curve::CurveTransport;
+pub use plain::PlainTransport;
 pub use tcp::connect_tcp;
 pub(crate) use tcp::first_success;
 pub use zmq::ZmqTransport;

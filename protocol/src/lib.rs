@@ -16,6 +16,7 @@
 #![deny(missing_docs)]
 
 mod capabilities;
+mod compat;
 mod error;
 mod frame;
 mod ids;
@@ -25,6 +26,8 @@ pub mod v2;
 mod wire;
 
 pub use capabilities::{Capabilities, CapabilitiesError};
+#[doc(hidden)]
+pub use compat::*;
 pub use error::{DecodeError, EncodeError};
 pub use frame::{Version, peek_version};
 pub use ids::{

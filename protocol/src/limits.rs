@@ -1,5 +1,8 @@
 //! Limits that clients and nodes share. Sizes are in bytes.
 
+#[doc(hidden)]
+pub use crate::compat::limits::*;
+
 /// Length of a frame. Longer frames are not decoded.
 pub const FRAME_BYTES_MAX: usize = 2 * MIB;
 

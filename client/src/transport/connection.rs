@@ -19,10 +19,10 @@ use super::{NodeConnection, connect_tcp};
 const READ_BYTES: usize = 16 << 10;
 
 /// Time in which the node must receive a frame. The connection ends after that.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time in which the node must receive the last frames and close the connection.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Encoder and decoder of a connection after its handshake.
 pub(super) type Codec = (TrafficEncoder, TrafficDecoder);

@@ -31,8 +31,11 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// is no timeout.
 pub async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
     let connected = first_success(lookup_host(address).await?.map(TcpStream::connect)).await;
-    connected
-        .unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::NotFound, "the host has no address")))
+    connected.unwrap_or_else(|| Err(no_address()))
+}
+
+pub(super) fn no_address() -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, "the host has no address")
 }
 
 /// Starts the next attempt every 250 ms, or as soon as one fails. Returns the first success, or the

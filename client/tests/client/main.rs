@@ -5,4 +5,5 @@
 mod client;
 mod observation;
 mod support;
+mod transports;
 mod zmq;

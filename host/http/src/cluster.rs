@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_client::curve::SecretKey;
-use quorate_client::{CurveTransport, NodeConnection, Transport, TransportError, ZmqTransport};
+use quorate_client::{CurveTransport, NodeConnection, PlainTransport, Transport, TransportError};
 use quorate_gateway::query_runner::Queries;
 use quorate_protocol::v2::ClientMessage;
 use quorate_raft::Consensus;
@@ -74,7 +74,7 @@ impl Transport for ActingTransport {
     ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
         // Without encryption, clients have no names.
         let Some(key) = self.key.as_ref().and_then(|key| key()) else {
-            return ZmqTransport.connect(endpoint);
+            return PlainTransport.connect(endpoint);
         };
         let connecting = CurveTransport::new(key.public_key(), key).connect(endpoint);
         let act_for = ClientMessage::ActFor { client: self.client.clone() }.encode();

@@ -1,0 +1,45 @@
+//! Transport without encryption, with Quorate's own ZeroMQ code.
+
+use std::{io, sync::Arc};
+
+use bytes::BytesMut;
+use futures::future::BoxFuture;
+use quorate_zmtp::codec::PlainClientHandshake;
+
+use super::{NodeConnection, Transport, connection::ZmtpConnection};
+use crate::{TransportError, protocol::limits::FRAME_BYTES_MAX};
+
+/// ZeroMQ over TCP, without encryption and without the crate `zeromq`.
+///
+/// Unlike [`ZmqTransport`](crate::ZmqTransport), this transport ends a connection if the node
+/// announces a frame above [`FRAME_BYTES_MAX`], or reads nothing for 30 s.
+///
+/// ```
+/// use quorate_client::{Client, PlainTransport};
+///
+/// let builder = Client::builder(["tcp://10.0.0.1:7400"]).transport(PlainTransport);
+/// ```
+#[derive(Debug, Clone, Copy, Default)]
+pub struct PlainTransport;
+
+impl Transport for PlainTransport {
+    fn connect(
+        &self,
+        endpoint: String,
+    ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
+        Box::pin(async move {
+            match open(endpoint.strip_prefix("tcp://").unwrap_or(&endpoint)).await {
+                Ok(connection) => Ok(connection.start()),
+                Err(error) => Err(TransportError { endpoint, source: Arc::new(error) }),
+            }
+        })
+    }
+}
+
+/// Connects to `address`, which has the form `host:port`, and completes the handshake.
+pub(super) async fn open(address: &str) -> io::Result<ZmtpConnection> {
+    let mut output = BytesMut::new();
+    let mut handshake = PlainClientHandshake::start(FRAME_BYTES_MAX, &mut output);
+    ZmtpConnection::open(address, output, move |input, output| handshake.advance(input, output))
+        .await
+}

@@ -1,0 +1,225 @@
+//! Both transports without encryption, against servers that are no plain node, or a slow one.
+
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+
+use bytes::BytesMut;
+use quorate_client::{NodeConnection, PlainTransport, Transport, ZmqTransport, curve::SecretKey};
+use quorate_zmtp::{
+    Config, ConnectionEvent, ServerSecurity, Spawner, ZmtpServer,
+    codec::{Handshake, Traffic, TrafficDecoder},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpSocket, TcpStream},
+    sync::{mpsc, watch},
+    time::{sleep, timeout},
+};
+
+const TRANSPORTS: [&dyn Transport; 2] = [&ZmqTransport, &PlainTransport];
+
+/// Deadline for everything that must end by itself.
+const DEADLINE: Duration = Duration::from_secs(20);
+
+async fn listen() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("tcp://{}", listener.local_addr().unwrap());
+    (listener, endpoint)
+}
+
+fn node(security: ServerSecurity) -> (ZmtpServer, mpsc::Receiver<ConnectionEvent>) {
+    let (_, security) = watch::channel(Arc::new(security));
+    let address = "127.0.0.1:0".parse().unwrap();
+    ZmtpServer::bind(address, Config::default(), security, Spawner::current()).unwrap()
+}
+
+/// Checks that both transports fail with this kind of error and this text.
+async fn assert_fails(endpoint: &str, kind: io::ErrorKind, text: &str) {
+    for transport in TRANSPORTS {
+        let connecting = timeout(DEADLINE, transport.connect(endpoint.to_owned()));
+        let error = connecting.await.unwrap().unwrap_err();
+        assert_eq!(error.source.downcast_ref().map(io::Error::kind), Some(kind), "{error}");
+        assert!(error.to_string().contains(text), "{error}");
+    }
+}
+
+/// Node's end of a connection, which reads only when the test says so.
+struct Peer {
+    stream: TcpStream,
+    decoder: TrafficDecoder,
+    input: BytesMut,
+}
+
+impl Peer {
+    async fn shake_hands(mut stream: TcpStream) -> Self {
+        let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
+        let security = Arc::new(ServerSecurity::plain());
+        let mut handshake = Handshake::start(&Config::default(), security, &mut output);
+        loop {
+            stream.write_all(&output.split()).await.unwrap();
+            assert_ne!(stream.read_buf(&mut input).await.unwrap(), 0);
+            if let Some(peer) = handshake.advance(&mut input, &mut output).unwrap() {
+                stream.write_all(&output).await.unwrap();
+                return Self { stream, decoder: peer.decoder, input };
+            }
+        }
+    }
+
+    async fn connect(transport: &dyn Transport) -> (NodeConnection, Self) {
+        let (listener, endpoint) = listen().await;
+        let peer = async { Self::shake_hands(listener.accept().await.unwrap().0).await };
+        let (connection, peer) = tokio::join!(transport.connect(endpoint), peer);
+        (connection.unwrap(), peer)
+    }
+
+    /// Returns the next frame, or `None` once the client has closed the connection.
+    async fn receive(&mut self) -> Option<Vec<u8>> {
+        loop {
+            if let Some(Traffic::Message { payload, .. }) =
+                self.decoder.decode(&mut self.input).unwrap()
+            {
+                return Some(payload.into());
+            }
+            self.input.reserve(1 << 16);
+            if self.stream.read_buf(&mut self.input).await.unwrap() == 0 {
+                return None;
+            }
+        }
+    }
+}
+
+/// Sends frames of `bytes` bytes until the connection takes no more. Returns their number.
+async fn fill(connection: &NodeConnection, bytes: usize) -> usize {
+    for sent in 0.. {
+        // Socket buffers take up to 8 MiB, and the channel to the transport takes its frames.
+        let frames_max = NodeConnection::FRAMES_QUEUED_MAX + (12 << 20) / bytes;
+        assert!(sent <= frames_max, "the transport took {sent} frames of {bytes} bytes");
+        let sending = connection.outgoing.send(vec![sent as u8; bytes]);
+        match timeout(Duration::from_millis(200), sending).await {
+            Ok(result) => result.unwrap(),
+            Err(_) => return sent,
+        }
+    }
+    unreachable!("the loop ends at its limit")
+}
+
+#[tokio::test]
+async fn refused_connection_is_an_error() {
+    // The port is reserved, but nobody listens.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let endpoint = format!("tcp://{}", socket.local_addr().unwrap());
+    assert_fails(&endpoint, io::ErrorKind::ConnectionRefused, "refused").await;
+}
+
+#[tokio::test]
+async fn error_says_that_the_node_requires_encryption() {
+    let keys = vec![SecretKey::generate()];
+    let (node, _events) =
+        node(ServerSecurity { keys, clients: BTreeSet::new(), accepts_plain: false });
+    let endpoint = format!("tcp://{}", node.local_address());
+    assert_fails(&endpoint, io::ErrorKind::Unsupported, "only encrypted connections").await;
+}
+
+#[tokio::test]
+async fn error_says_that_the_server_speaks_another_protocol() {
+    let not_zmtp = (io::ErrorKind::Other, quorate_zmtp::ProtocolError::NotZmtp.to_string());
+    let closed = (io::ErrorKind::UnexpectedEof, "closed the connection".to_owned());
+    let http = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+    let tls_alert = b"\x15\x03\x03\0\x02\x02\x32";
+    for (answer, closes, (kind, text)) in [
+        (&http[..], true, &not_zmtp),
+        (tls_alert, true, &not_zmtp),
+        (b"SSH-2.0-OpenSSH_9.7\r\n", false, &not_zmtp),
+        (b"", true, &closed),
+    ] {
+        let (listener, endpoint) = listen().await;
+        let server = tokio::spawn(async move {
+            let mut streams = Vec::new();
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let _ = stream.write_all(answer).await;
+                if closes {
+                    let _ = stream.shutdown().await;
+                }
+                streams.push(stream);
+            }
+        });
+        assert_fails(&endpoint, *kind, text).await;
+        server.abort();
+    }
+}
+
+#[tokio::test]
+async fn host_name_reaches_a_node_at_one_of_its_addresses() {
+    let (node, _events) = node(ServerSecurity::plain());
+    for transport in TRANSPORTS {
+        let endpoint = format!("tcp://localhost:{}", node.local_address().port());
+        timeout(DEADLINE, transport.connect(endpoint)).await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn slow_node_with_room_for_one_connection_is_reached() {
+    let (listener, endpoint) = listen().await;
+    let node = async {
+        let (first, _) = listener.accept().await.unwrap();
+        let (mut probe, _) = listener.accept().await.unwrap();
+        probe.shutdown().await.unwrap();
+        probe.read_to_end(&mut Vec::new()).await.unwrap();
+        Peer::shake_hands(first).await
+    };
+    let connecting = async { ZmqTransport.connect(endpoint).await.unwrap() };
+    let (connection, mut peer) = tokio::join!(connecting, node);
+    connection.outgoing.send(vec![1]).await.unwrap();
+    assert_eq!(peer.receive().await, Some(vec![1]));
+}
+
+#[tokio::test]
+async fn queue_is_bounded_and_its_frames_arrive_before_the_connection_closes() {
+    for transport in TRANSPORTS {
+        for bytes in [4 << 10, 1 << 20] {
+            let (connection, mut peer) = Peer::connect(transport).await;
+            let sent = fill(&connection, bytes).await;
+            drop(connection);
+            for number in 0..sent {
+                assert!(peer.receive().await == Some(vec![number as u8; bytes]), "frame {number}");
+            }
+            assert_eq!(peer.receive().await, None);
+        }
+    }
+}
+
+#[tokio::test]
+async fn connection_ends_if_the_node_does_not_read() {
+    for transport in TRANSPORTS {
+        let (mut connection, _peer) = Peer::connect(transport).await;
+        fill(&connection, 64 << 10).await;
+        tokio::time::pause();
+        tokio::select! {
+            frame = connection.incoming.recv() => assert_eq!(frame, None),
+            () = sleep(Duration::from_secs(3600)) => panic!("the connection is still open"),
+        }
+        tokio::time::resume();
+    }
+}
+
+#[tokio::test]
+async fn last_frames_of_the_node_arrive_before_the_connection_ends() {
+    for transport in TRANSPORTS {
+        let (mut connection, mut peer) = Peer::connect(transport).await;
+        let frames: Vec<u8> = (0..200).flat_map(|number| [0, 1, number]).collect();
+        peer.stream.write_all(&frames).await.unwrap();
+        drop(peer);
+        for number in 0..200 {
+            assert_eq!(connection.incoming.recv().await, Some(vec![number]));
+        }
+        assert_eq!(timeout(DEADLINE, connection.incoming.recv()).await, Ok(None));
+    }
+}
+
+#[tokio::test]
+async fn plain_transport_ends_the_connection_at_a_frame_that_is_too_long() {
+    let (mut connection, mut peer) = Peer::connect(&PlainTransport).await;
+    let header = [&[2][..], &(1_u64 << 50).to_be_bytes()].concat();
+    peer.stream.write_all(&header).await.unwrap();
+    assert_eq!(timeout(DEADLINE, connection.incoming.recv()).await, Ok(None));
+}

@@ -1,0 +1,9 @@
+//! Programs of earlier releases, which must still compile. Never edit one: add a file for each new
+//! release.
+
+#![allow(dead_code, reason = "compiling is the test")]
+
+#[macro_use]
+mod declare;
+mod release_386b63d;
+mod release_ed451dc;
