@@ -85,7 +85,10 @@ pub trait Host {
     ) -> Vec<Entry>;
     /// Returns the name of the client to which a session belongs. The nil session stands for the sender
     /// of a command or query without a session.
-    fn session_client(&self, session: SessionId) -> Option<String>;
+    fn session_client(&self, session: SessionId) -> Option<String> {
+        let _ = session;
+        None
+    }
     /// Adds an encoded effect.
     fn emit(&self, effect: &[u8]);
     /// Writes a line to the log of this node.

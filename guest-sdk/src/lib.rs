@@ -77,6 +77,7 @@
 #[cfg(target_arch = "wasm32")]
 mod allocator;
 mod codec;
+mod compat;
 mod context;
 mod entry;
 mod error;
@@ -97,6 +98,8 @@ mod wire;
 #[cfg(feature = "postcard")]
 pub use codec::Postcard;
 pub use codec::{Codec, CodecName, Json, Malformed, Raw};
+#[doc(hidden)]
+pub use compat::Progress;
 pub use context::{Context, ReadContext};
 pub use error::{Error, Result};
 pub use host::{Level, Order};
@@ -121,6 +124,8 @@ pub mod prelude {
 
     #[cfg(feature = "postcard")]
     pub use crate::Postcard;
+    #[doc(hidden)]
+    pub use crate::Progress;
     #[cfg(feature = "uuid")]
     pub use crate::Uuid;
     pub use crate::{

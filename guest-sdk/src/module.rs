@@ -1,6 +1,7 @@
 //! The trait that a module implements.
 
-use schemars::JsonSchema;
+#[cfg(feature = "schema")]
+use schemars::JsonSchema as Described;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -10,6 +11,13 @@ use crate::error::{Error, Result};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::session::{Capabilities, SessionEnd, SessionId, Timestamp};
 use crate::store::Collections;
+
+/// Stands for `JsonSchema`, which only the build with the feature `schema` requires.
+#[cfg(not(feature = "schema"))]
+pub trait Described {}
+
+#[cfg(not(feature = "schema"))]
+impl<T> Described for T {}
 
 /// A timer that fires; see [`Context::set_timer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +39,8 @@ pub struct Timer<'a> {
 /// the arguments.
 ///
 /// Payload types derive `Serialize`, `Deserialize` and `JsonSchema` for every codec, because tools
-/// show payloads as JSON, and generate clients from the schema.
+/// show payloads as JSON, and generate clients from the schema. Without `JsonSchema`, the module
+/// works, but has no schema.
 pub trait Module: Sized + 'static {
     /// Version of the data in the store, at least 1.
     ///
@@ -63,15 +72,15 @@ pub trait Module: Sized + 'static {
         + Codec<Self::Request>;
     // If a type lacks a derive, the compiler shows its line here, with the comment.
     /// A command from a client, which may change the data.
-    type Command: Serialize + DeserializeOwned + JsonSchema; // #[derive(JsonSchema)]
+    type Command: Serialize + DeserializeOwned + Described; // #[derive(JsonSchema)]
     /// The response to a command.
-    type Response: Serialize + DeserializeOwned + JsonSchema; // #[derive(JsonSchema)]
+    type Response: Serialize + DeserializeOwned + Described; // #[derive(JsonSchema)]
     /// A query from a client, which only reads.
-    type Query: Serialize + DeserializeOwned + JsonSchema; // #[derive(JsonSchema)]
+    type Query: Serialize + DeserializeOwned + Described; // #[derive(JsonSchema)]
     /// The answer to a query.
-    type Answer: Serialize + DeserializeOwned + JsonSchema; // #[derive(JsonSchema)]
+    type Answer: Serialize + DeserializeOwned + Described; // #[derive(JsonSchema)]
     /// A request from the module to a client.
-    type Request: Serialize + DeserializeOwned + JsonSchema; // #[derive(JsonSchema)]
+    type Request: Serialize + DeserializeOwned + Described; // #[derive(JsonSchema)]
 
     /// Executes a command. It takes effect only once, even if the client sends it several times.
     ///

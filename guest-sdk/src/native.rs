@@ -8,6 +8,7 @@ use std::sync::Once;
 use crate::entry;
 use crate::module::Module;
 
+pub use crate::compat::native::*;
 pub use crate::entry::Export;
 pub use crate::host::{Entry, Host, KeyRange, Parts};
 

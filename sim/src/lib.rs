@@ -71,6 +71,7 @@
 
 mod both;
 mod builder;
+mod compat;
 mod divergence;
 mod failure;
 mod library;
@@ -84,6 +85,8 @@ mod sim;
 mod wasm;
 
 pub use builder::Builder;
+#[doc(hidden)]
+pub use compat::*;
 pub use divergence::Divergence;
 pub use failure::{Failure, ModuleError, Problem, StartError, Trapped};
 pub use machine::{Checks, End, FailedHook, Fuel, PayloadKind, Request, SimMachine, SimResult};

@@ -5,7 +5,7 @@
 //!
 //! The crate is compiled twice. The second build, with the feature `schema` of quorate-guest, can
 //! return the schema of the payloads. It becomes a section of the first one, which does not contain
-//! the code for that.
+//! the code for that. If only the second build fails, the module has no schema.
 
 use std::fs;
 use std::io::{self, BufReader};
@@ -26,6 +26,10 @@ use crate::output::Exit;
 /// Target directory of modules, inside cargo's own.
 const TARGET_DIR: &str = "quorate";
 const SDK: &str = "quorate-guest";
+const NO_SCHEMA: &str = "\
+warning: the module is built, but without a schema; the errors above concern only the schema
+  It has no typed clients, and `quorate module deploy` cannot tell whether it breaks clients.
+  hint: derive JsonSchema for its payload types, and use the quorate-guest of this release";
 
 pub(crate) fn run(args: &ModuleBuildArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
     let metadata = metadata(args)?;
@@ -38,9 +42,14 @@ pub(crate) fn run(args: &ModuleBuildArgs, options: &GlobalArgs) -> Result<Exit, 
     let sdk = package.dependencies.iter().find(|dependency| dependency.name == SDK);
     if let Some(sdk) = sdk {
         let feature = format!("{}/schema", sdk.rename.as_ref().unwrap_or(&sdk.name));
-        let described = compile(&toolchain, &metadata, package, args, Some(&feature))?;
-        let schema = module_schema::ask_module(&described, &read_module(&described)?)?;
-        code = module_schema::append(&compiled, &code, &schema)?;
+        match compile(&toolchain, &metadata, package, args, Some(&feature)) {
+            Ok(described) => {
+                let schema = module_schema::ask_module(&described, &read_module(&described)?)?;
+                code = module_schema::append(&compiled, &code, &schema)?;
+            }
+            Err(error) if error.slug() == Slug::BuildFailed => eprintln!("{NO_SCHEMA}"),
+            Err(error) => return Err(error),
+        }
     }
     let module = admit(&compiled, &code)?;
     let file = metadata.target_directory.join(format!("{}.wasm", package.name)).into_std_path_buf();

@@ -152,6 +152,13 @@ fn encode_bytes(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 1]);
 }
 
+/// Finds keys of the type `Vec<u8>`. An array has another encoding, so look it up with an array.
+impl EncodeKey for [u8] {
+    fn encode(&self, out: &mut Vec<u8>) {
+        encode_bytes(self, out);
+    }
+}
+
 impl EncodeKey for Vec<u8> {
     fn encode(&self, out: &mut Vec<u8>) {
         encode_bytes(self, out);
