@@ -71,7 +71,7 @@ const TEMPLATES: [TemplateSource; 5] = [
             command: r#"Command::Set { key: "a".to_owned(), value: "1".to_owned() }"#,
             query: r#"Query::Get { key: "a".to_owned() }"#,
         },
-        excluded_files: &["tests/payloads.rs"],
+        excluded_files: &["src/compat.rs", "tests/payloads.rs"],
         excluded_dependencies: &["serde_json"],
     },
     TemplateSource {
@@ -99,7 +99,7 @@ const TEMPLATES: [TemplateSource; 5] = [
             command: "Command::Cancel { job: 1 }",
             query: "Query::Totals",
         },
-        excluded_files: &["tests/documents.rs", "tests/model.rs", "tests/model"],
+        excluded_files: &["src/compat.rs", "tests/documents.rs", "tests/model.rs", "tests/model"],
         excluded_dependencies: &["proptest"],
     },
     TemplateSource {
@@ -116,6 +116,14 @@ const TEMPLATES: [TemplateSource; 5] = [
         excluded_files: &[],
         excluded_dependencies: &[],
     },
+];
+
+/// Replacements that remove the migrations in `src/compat.rs`. A new module has no old data.
+const WITHOUT_COMPAT: [(&str, &str); 4] = [
+    ("mod compat;\n\n", ""),
+    ("mod compat;\n", ""),
+    (", &compat::CONVERTED];\n    compat::migrations!();", "];"),
+    ("STATE_VERSION: u32 = 2;", "STATE_VERSION: u32 = 1;"),
 ];
 
 /// The embedded parts of a crate's directory.
@@ -262,6 +270,7 @@ impl Embedder<'_> {
             let text = self.read(&format!("{folder}/{file}"));
             has_name |= text.contains(&name_argument);
             let text = text.replace(&name_argument, ")");
+            let text = WITHOUT_COMPAT.iter().fold(text, |text, (old, new)| text.replace(old, new));
             // `quorate module build` writes the module to this path.
             let text = text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm");
             let included = self.write(&format!("{folder}/{file}"), &text);

@@ -38,7 +38,8 @@ fn shipped_modules_are_admitted() {
         assert_eq!(report["path"], file);
         let sum = format!("{}  {file}", report["sha256"].as_str().unwrap());
         assert!(sums.lines().any(|line| line == sum), "{sum}");
-        assert_eq!(report["state-version"], 1);
+        let has_migration = ["kv.wasm", "work-queue.wasm"].contains(&file);
+        assert_eq!(report["state-version"], if has_migration { 2 } else { 1 });
         assert!(report["init-fuel"].as_u64().unwrap() > 0, "{report}");
     }
 }

@@ -18,6 +18,7 @@
 //! Payloads have the same bytes as in the key-value example of zio-raft (see `wire.rs`), so its
 //! clients work with this module.
 
+mod compat;
 mod wire;
 
 use quorate_guest::prelude::*;
@@ -191,8 +192,9 @@ pub enum Notification {
 }
 
 impl Module for Kv {
-    const STATE_VERSION: u32 = 1;
-    const COLLECTIONS: Collections<Self> = &[&VALUES, &WATCHES];
+    const STATE_VERSION: u32 = 2;
+    const COLLECTIONS: Collections<Self> = &[&VALUES, &WATCHES, &compat::CONVERTED];
+    compat::migrations!();
     type Codec = Bytes;
     type Command = Command;
     type Response = Response;

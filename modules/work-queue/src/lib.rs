@@ -13,6 +13,8 @@
 //! The collection [`Jobs`] does most of the work, and describes the workers. This module adds commands
 //! and queries, and keeps the results. docs/work-queue.md describes the guarantees.
 
+mod compat;
+
 use quorate_guest::prelude::*;
 pub use quorate_guest::{Job, JobState, JobTotals};
 
@@ -180,8 +182,9 @@ pub struct JobResult {
 }
 
 impl Module for WorkQueue {
-    const STATE_VERSION: u32 = 1;
-    const COLLECTIONS: Collections<Self> = &[&JOBS, &RESULTS];
+    const STATE_VERSION: u32 = 2;
+    const COLLECTIONS: Collections<Self> = &[&JOBS, &RESULTS, &compat::CONVERTED];
+    compat::migrations!();
     type Codec = Json;
     type Command = Command;
     type Response = Response;

@@ -1,0 +1,96 @@
+//! Migration from and to state version 1.
+//!
+//! Two releases have this state version. Commit 386b63d stores its data as today. Commit ed451dc
+//! has the same values, but keeps the watches in other collections.
+
+use quorate_guest::prelude::*;
+
+use crate::{Kv, WATCHES};
+
+/// Is set if the module before this one was certainly that of ed451dc.
+pub(crate) const CONVERTED: Item<()> = Item::new("converted");
+
+const OLD_WATCHERS: Map<(String, SessionId), (), Raw> = Map::new("watchers");
+const OLD_WATCHES: Set<(SessionId, String)> = Set::new("watches");
+const OLD_COUNTS: Map<SessionId, u32> = Map::new("watch-counts");
+/// The keys of [`WATCHES`] that begin with `true`.
+const BY_SESSION: Set<(bool, SessionId, String)> = Set::new("watches");
+
+/// Watches that one step converts.
+const STEP_WATCHES: usize = 256;
+/// Error code of a refused migration.
+const REFUSED: u32 = 100;
+
+/// The items of `impl Module` for migrations.
+macro_rules! migrations {
+    () => {
+        const MIGRATES_FROM: &'static [u32] = &[1];
+        const MIGRATES_DOWN_TO: &'static [u32] = &[1];
+
+        fn migrate_step(cx: &mut Context<Self>, _: MigrationStep<'_>) -> Result<MigrationProgress> {
+            compat::up(cx)
+        }
+
+        fn migrate_down_step(
+            cx: &mut Context<Self>,
+            step: MigrationStep<'_>,
+        ) -> Result<MigrationProgress> {
+            compat::down(cx, step)
+        }
+    };
+}
+pub(crate) use migrations;
+
+pub(crate) fn up(cx: &mut Context<Kv>) -> Result<MigrationProgress> {
+    let watchers = OLD_WATCHERS.keys::<(String, SessionId)>(cx, ..).take(STEP_WATCHES);
+    let watchers: Vec<_> = watchers.collect::<Result<_>>()?;
+    if watchers.is_empty() {
+        return Ok(MigrationProgress::Done);
+    }
+    for (key, session) in watchers {
+        OLD_WATCHERS.remove(cx, &(key.clone(), session))?;
+        OLD_WATCHES.remove(cx, &(session, key.clone()))?;
+        OLD_COUNTS.remove(cx, &session)?;
+        WATCHES.subscribe(cx, session, &key)?;
+    }
+    CONVERTED.set(cx, &())?;
+    Ok(MigrationProgress::More(Vec::new()))
+}
+
+/// A module does not learn which module follows it, so the argument names the release.
+pub(crate) fn down(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
+    let is_converted = CONVERTED.get(cx)?.is_some();
+    CONVERTED.remove(cx)?;
+    let choice =
+        "add `--argument ed451dc` or `--argument 386b63d`, for the release of the older kv";
+    match step.argument {
+        b"ed451dc" => return convert_back(cx, step),
+        b"386b63d" => {}
+        b"" if BY_SESSION.prefix(cx, &true).next().is_none() => {}
+        b"" if !is_converted => {
+            log!(cx, Level::Warn, "the watches are kept for kv of 386b63d; ed451dc ignores them");
+        }
+        _ => return Err(Error::new(REFUSED, format!("watches have two layouts: {choice}"))),
+    }
+    Ok(MigrationProgress::Done)
+}
+
+/// Both layouts use the name `watches`, so all of today's keys go before the first old one comes.
+fn convert_back(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
+    if step.cursor.is_empty() {
+        let watches = BY_SESSION.prefix(cx, &true).take(STEP_WATCHES);
+        let watches: Vec<_> = watches.collect::<Result<_>>()?;
+        for (_, session, key) in &watches {
+            WATCHES.unsubscribe(cx, *session, key)?;
+            OLD_WATCHERS.insert(cx, &(key.clone(), *session), &())?;
+        }
+        if !watches.is_empty() {
+            return Ok(MigrationProgress::More(Vec::new()));
+        }
+    }
+    OLD_WATCHERS.migrate_step(cx, step, STEP_WATCHES as u32, |cx, (key, session), ()| {
+        OLD_WATCHES.insert(cx, &(session, key))?;
+        let count = OLD_COUNTS.get(cx, &session)?.unwrap_or(0);
+        OLD_COUNTS.insert(cx, &session, &(count + 1))
+    })
+}

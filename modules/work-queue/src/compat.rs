@@ -1,0 +1,321 @@
+//! Migration from and to state version 1.
+//!
+//! Two releases have this state version. Commit 386b63d stores its data as today. Commit ed451dc
+//! has collections of its own, which this file converts. It writes the keys of [`Jobs`] directly,
+//! because that collection can only add new jobs.
+
+use std::time::Duration;
+
+use quorate_guest::prelude::*;
+
+use crate::{JOBS, JobResult, RESULTS, WorkQueue};
+
+/// Is set if the module before this one was certainly that of ed451dc.
+pub(crate) const CONVERTED: Item<()> = Item::new("converted");
+
+/// A name and a value.
+type Capability = (String, String);
+/// The order of free workers: the number of their jobs, and when they got the last one.
+type Turn = (u32, u64);
+
+const OLD_TOTALS: Item<OldTotals> = Item::new("totals");
+/// Today's jobs have the same name, and longer keys. So this map allows no ranges.
+const OLD_JOBS: Map<u64, OldJob> = Map::new("jobs");
+const OLD_PAYLOADS: Map<u64, String, Raw> = Map::new("payloads");
+const OLD_RESULTS: Map<u64, String, Raw> = Map::new("results");
+const OLD_WAITING: Set<(Capability, u64)> = Set::new("waiting");
+const OLD_HELD: Set<(SessionId, u64)> = Set::new("held");
+/// The ids of finished jobs, in the order in which they ended.
+const OLD_FINISHED: Set<(u64, u64)> = Set::new("finished");
+const OLD_WORKERS: Map<SessionId, OldWorker> = Map::new("workers");
+const OLD_FREE: Set<(Capability, Turn, SessionId)> = Set::new("free");
+
+/// The old results during the migration, because today's have the same keys.
+const MOVED_RESULTS: Map<u64, String, Raw> = Map::new("moved-results");
+/// Seconds of each lease and pause during the migration. Only its last step may set timers.
+const DELAYS: Map<u64, u32> = Map::new("delays");
+
+// The layout of `Jobs`. The first field of a key tells its collections apart.
+const TOTALS: Item<Vec<u8>, Raw> = Item::new("jobs");
+const RECORDS: Map<(u8, u64), Job<String>> = Map::new("jobs");
+const WAITING: Set<(u8, String, u64)> = Set::new("jobs");
+const FAILED: Set<(u8, u64)> = Set::new("jobs");
+const WORKERS: Map<(u8, SessionId), Worker> = Map::new("jobs");
+const FREE: Set<((u8, String), Turn, SessionId)> = Set::new("jobs");
+const TIMERS: Timers<u64> = Timers::new("jobs");
+
+/// One step converts at most so many keys of a collection, and ends after so many bytes.
+const STEP_KEYS: usize = 256;
+const STEP_BYTES: usize = 1 << 20;
+/// A job counts so many bytes besides its payload or result, and a worker for each capability.
+const RECORD_BYTES: usize = 512;
+/// Default of the limit `effects-per-command`.
+const TIMERS_MAX: u64 = 10_000;
+/// Error code of a refused migration.
+const REFUSED: u32 = 100;
+
+/// Stands in the place of the old totals after a rollback. The module of ed451dc then fails with
+/// this text in every operation, instead of starting an empty queue over the jobs.
+const BARRIER: &[u8] = br#""this data belongs to a later work-queue: run quorate module rollback""#;
+const RAW_TOTALS: Item<Vec<u8>, Raw> = Item::new("totals");
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct OldTotals {
+    submitted: u64,
+    waiting: u64,
+    pausing: u64,
+    in_hand: u64,
+    done: u64,
+}
+
+#[derive(Deserialize, Serialize)]
+struct OldJob {
+    capability: Capability,
+    terms: OldTerms,
+    state: OldState,
+    attempt: u32,
+    /// Attempts that count, including a running one.
+    charged: u32,
+    error: Option<String>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct OldTerms {
+    attempts: u32,
+    lease_seconds: u32,
+}
+
+#[derive(Clone, Copy, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum OldState {
+    Waiting,
+    Pausing,
+    InHand(SessionId),
+    Done(SessionId),
+    Failed,
+    Cancelled,
+}
+
+#[derive(Deserialize, Serialize)]
+struct OldWorker {
+    capabilities: Vec<Capability>,
+    slots: u32,
+    in_hand: u32,
+    /// Orders the workers by their last job.
+    turn: u64,
+    /// The worker has lost a job, and gets no other.
+    silent: bool,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Worker {
+    session: SessionId,
+    capabilities: Vec<String>,
+    slots: u32,
+    jobs: Vec<u64>,
+    since: u64,
+    lost: u32,
+}
+
+/// State of the migration between its steps.
+#[derive(Default, Deserialize, Serialize)]
+struct Cursor {
+    has_moved_results: bool,
+    results: u64,
+    failed: u64,
+}
+
+/// The items of `impl Module` for migrations.
+macro_rules! migrations {
+    () => {
+        const MIGRATES_FROM: &'static [u32] = &[1];
+        const MIGRATES_DOWN_TO: &'static [u32] = &[1];
+
+        fn migrate_step(
+            cx: &mut Context<Self>,
+            step: MigrationStep<'_>,
+        ) -> Result<MigrationProgress> {
+            compat::up(cx, step)
+        }
+
+        fn migrate_down(cx: &mut Context<Self>, _: u32, argument: &[u8]) -> Result<()> {
+            compat::down(cx, argument)
+        }
+    };
+}
+pub(crate) use migrations;
+
+pub(crate) fn up(
+    cx: &mut Context<WorkQueue>,
+    step: MigrationStep<'_>,
+) -> Result<MigrationProgress> {
+    if step.cursor.is_empty() && !has_old_data(cx)? {
+        return Ok(MigrationProgress::Done);
+    }
+    let mut cursor: Cursor = Json::decode(step.cursor).unwrap_or_default();
+    if !cursor.has_moved_results {
+        let moved = MOVED_RESULTS.move_from(cx, &OLD_RESULTS, STEP_KEYS as u32)?;
+        cursor.has_moved_results = moved == 0;
+    } else if convert_some(cx, &mut cursor)? == 0 {
+        return finish(cx, &cursor).map(|()| MigrationProgress::Done);
+    }
+    Json::encode(&cursor).map(MigrationProgress::More)
+}
+
+/// Converts and deletes some old workers and jobs. Returns about their size, or 0 if none are left.
+fn convert_some(cx: &mut Context<WorkQueue>, cursor: &mut Cursor) -> Result<usize> {
+    let mut bytes = 0;
+    for session in some(OLD_WORKERS.keys::<SessionId>(cx, ..))? {
+        let Some(worker) = OLD_WORKERS.get(cx, &session)? else { continue };
+        bytes += RECORD_BYTES * (1 + worker.capabilities.len());
+        convert_worker(cx, session, worker)?;
+        if bytes >= STEP_BYTES {
+            return Ok(bytes);
+        }
+    }
+    let open = some(OLD_PAYLOADS.keys::<u64>(cx, ..))?.into_iter().map(|id| (None, id));
+    // From the newest to the oldest, because only the number of the newest result is known.
+    let finished = some(OLD_FINISHED.range::<(u64, u64)>(cx, ..).descending())?;
+    for (place, id) in open.chain(finished.into_iter().map(|(place, id)| (Some(place), id))) {
+        let texts = if place.is_some() { MOVED_RESULTS } else { OLD_PAYLOADS };
+        let text = texts.get(cx, &id)?.unwrap_or_default();
+        texts.remove(cx, &id)?;
+        if let Some(place) = place {
+            OLD_FINISHED.remove(cx, &(place, id))?;
+        }
+        bytes += RECORD_BYTES + text.len();
+        convert_job(cx, id, text, cursor)?;
+        if bytes >= STEP_BYTES {
+            break;
+        }
+    }
+    Ok(bytes)
+}
+
+fn some<K>(keys: impl Iterator<Item = Result<K>>) -> Result<Vec<K>> {
+    keys.take(STEP_KEYS).collect()
+}
+
+/// Tells the layouts apart, and refuses old data that cannot be converted.
+fn has_old_data(cx: &mut Context<WorkQueue>) -> Result<bool> {
+    if RAW_TOTALS.get(cx)?.as_deref() == Some(BARRIER) {
+        RAW_TOTALS.remove(cx)?;
+    }
+    let totals = OLD_TOTALS.get(cx)?;
+    if totals.is_none() && OLD_WORKERS.keys::<SessionId>(cx, ..).next().is_none() {
+        return Ok(false);
+    }
+    let text = if JOBS.totals(cx)?.submitted > 0 {
+        "the data has jobs of the work-queue of ed451dc and of 386b63d, with the same ids: let the \
+         workers finish them with both modules, then deploy with `--mode reinstall`"
+    } else if totals.is_some_and(|totals| totals.in_hand + totals.pausing > TIMERS_MAX) {
+        "more than 10000 jobs are running or pausing: stop the workers, wait a minute, and deploy \
+         again"
+    } else {
+        return Ok(true);
+    };
+    Err(Error::new(REFUSED, text))
+}
+
+fn convert_worker(cx: &mut Context<WorkQueue>, session: SessionId, old: OldWorker) -> Result<()> {
+    let jobs = OLD_HELD.prefix(cx, &session).map(|key| key.map(|(_, id)| id));
+    let jobs: Vec<u64> = jobs.collect::<Result<_>>()?;
+    let (order, mut capabilities) = ((old.in_hand, old.turn), Vec::new());
+    for capability in old.capabilities {
+        let text = format!("{}={}", capability.0, capability.1);
+        if OLD_FREE.remove(cx, &(capability, order, session))? {
+            FREE.insert(cx, &((4, text.clone()), order, session))?;
+        }
+        capabilities.push(text);
+    }
+    OLD_HELD.remove_prefix(cx, &session, u32::MAX)?;
+    OLD_WORKERS.remove(cx, &session)?;
+    // A worker gets no more jobs after it has lost three for each slot.
+    let lost = if old.silent { 3 * old.slots } else { 0 };
+    let worker = Worker { session, capabilities, slots: old.slots, jobs, since: old.turn, lost };
+    WORKERS.insert(cx, &(3, session), &worker)
+}
+
+/// `text` is the payload of a job that is not finished, or the result of a job that is done.
+fn convert_job(
+    cx: &mut Context<WorkQueue>,
+    id: u64,
+    text: String,
+    cursor: &mut Cursor,
+) -> Result<()> {
+    let old = OLD_JOBS.get(cx, &id)?;
+    let old =
+        old.ok_or_else(|| Error::new(REFUSED, format!("the record of job {id} is missing")))?;
+    OLD_JOBS.remove(cx, &id)?;
+    let OldJob { capability, terms, attempt, charged, error, .. } = old;
+    let mut job = Job {
+        id,
+        attempt,
+        attempts_left: terms.attempts.saturating_sub(charged),
+        lease_seconds: terms.lease_seconds,
+        error,
+        ..Job::new(format!("{}={}", capability.0, capability.1), text)
+    };
+    match old.state {
+        OldState::Waiting => {
+            OLD_WAITING.remove(cx, &(capability, id))?;
+            WAITING.insert(cx, &(1, job.capability.clone(), id))?;
+        }
+        OldState::Pausing => {
+            job.state = JobState::Pausing;
+            DELAYS.insert(cx, &id, &(1 << charged.saturating_sub(1).min(6)).min(60))?;
+        }
+        OldState::InHand(session) => {
+            (job.state, job.worker) = (JobState::Running, Some(session));
+            job.attempts_left += 1;
+            DELAYS.insert(cx, &id, &job.lease_seconds)?;
+        }
+        OldState::Failed => {
+            job.state = JobState::Failed;
+            cursor.failed += 1;
+            FAILED.insert(cx, &(2, id))?;
+        }
+        OldState::Done(_) => {
+            let number = OLD_TOTALS.get(cx)?.unwrap_or_default().done - cursor.results;
+            cursor.results += 1;
+            return RESULTS.insert(
+                cx,
+                &number,
+                &JobResult { job: id, attempt, result: job.payload },
+            );
+        }
+        OldState::Cancelled => return Ok(()),
+    }
+    RECORDS.insert(cx, &(0, id), &job)
+}
+
+/// Starts each lease and pause again, because a module cannot read when a timer is due. The old
+/// timers fire once more, without an effect.
+fn finish(cx: &mut Context<WorkQueue>, cursor: &Cursor) -> Result<()> {
+    let old = OLD_TOTALS.get(cx)?.unwrap_or_default();
+    for (id, seconds) in DELAYS.range::<u64>(cx, ..).collect::<Result<Vec<_>>>()? {
+        let due = cx.time().after(Duration::from_secs(seconds.into()));
+        TIMERS.set(cx, &id, due);
+        DELAYS.remove(cx, &id)?;
+    }
+    let totals = [old.submitted, old.waiting, old.pausing, old.in_hand, cursor.failed, old.done];
+    TOTALS.set(cx, &totals.map(u64::to_be_bytes).concat())?;
+    OLD_TOTALS.remove(cx)?;
+    CONVERTED.set(cx, &())
+}
+
+/// Keeps the data for the module of 386b63d. A module does not learn which module follows it, so
+/// after a conversion the argument must confirm this.
+pub(crate) fn down(cx: &mut Context<WorkQueue>, argument: &[u8]) -> Result<()> {
+    if argument != b"386b63d" && (!argument.is_empty() || CONVERTED.get(cx)?.is_some()) {
+        let text = "the work-queue of ed451dc cannot read this data: to go back to it, restore a \
+                    snapshot. For the work-queue of 386b63d, add `--argument 386b63d`";
+        return Err(Error::new(REFUSED, text));
+    }
+    CONVERTED.remove(cx)?;
+    if JOBS.totals(cx)?.submitted > 0 {
+        RAW_TOTALS.set(cx, &BARRIER.to_vec())?;
+    }
+    Ok(())
+}
