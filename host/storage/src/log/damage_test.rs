@@ -270,7 +270,7 @@ async fn a_newer_format_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn format_1_is_read_and_upgraded() {
+async fn format_1_is_read_and_converted_by_the_first_commit() {
     let disk = MemoryDisk::new();
     let log = try_open(&disk).unwrap();
     // A large entry goes to `frames` at once, as all entries did in format 1.
@@ -283,8 +283,17 @@ async fn format_1_is_read_and_upgraded() {
         file::put_meta(&mut meta, "format", |out| _ = out.u32(1)).unwrap();
     });
     assert!(!is_refused(old.clone(), &expected, "format 1").await);
-    rewritten(&old, |transaction| {
-        let meta = transaction.open_table(file::META).unwrap();
-        assert_eq!(meta.get("format").unwrap().unwrap().value()[..4], file::FORMAT.to_be_bytes());
-    });
+    disk.place(FILE, old);
+    let assert_format = |format: u32| {
+        rewritten(&disk.contents(FILE).unwrap(), |transaction| {
+            let meta = transaction.open_table(file::META).unwrap();
+            assert_eq!(meta.get("format").unwrap().unwrap().value()[..4], format.to_be_bytes());
+        });
+    };
+    try_open(&disk).unwrap().close().await.unwrap();
+    assert_format(1);
+    let log = try_open(&disk).unwrap();
+    log.save_vote(vote(1)).await.unwrap();
+    log.close().await.unwrap();
+    assert_format(file::FORMAT);
 }

@@ -29,7 +29,8 @@ use crate::{Identity, LogPosition};
 pub(super) const FRAMES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("frames");
 pub(super) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 
-/// Format 1 differs only in that it has no `newest`.
+/// Format 1 differs only in that it has no `newest`. Opening a file does not convert it, but the first
+/// commit does. So the release that wrote the file can still use it if this node refuses to start.
 pub(super) const FORMAT: u32 = 2;
 /// Largest frame in `meta`. It shares a page of 4 KiB with the other fields.
 const NEWEST_FRAME_BYTES_MAX: usize = 3400;
@@ -62,7 +63,6 @@ pub(super) enum LogWrite {
 /// Content of the file when it is opened.
 #[derive(Debug)]
 pub(super) struct RecoveredLog {
-    format: u32,
     pub(super) identity: Identity,
     pub(super) vote: Option<Vote>,
     pub(super) purged: Option<LogPosition>,
@@ -93,10 +93,6 @@ pub(super) fn open(
     }
     let database = open_database(disk, FILE, cache_bytes)?;
     let recovered = guarded(|| recover(&database, expected))?;
-    if recovered.format < FORMAT {
-        // Older releases must refuse the file from now on, because they would miss the newest entries.
-        guarded(|| write_header(&database, &recovered.identity))?;
-    }
     Ok((database, recovered))
 }
 
@@ -114,14 +110,12 @@ fn open_database(disk: &dyn Disk, name: &str, cache_bytes: usize) -> Result<Data
     guarded(|| Ok(redb_file::open(backend, cache_bytes, true)?))
 }
 
-/// Writes the format and the identity, and creates the tables if they do not exist.
+/// Writes the format and the identity, and creates the tables.
 fn write_header(database: &redb::Database, identity: &Identity) -> Result<(), Error> {
     let transaction = database.begin_write()?;
     transaction.open_table(FRAMES)?;
     let mut meta = transaction.open_table(META)?;
-    put_meta(&mut meta, "format", |out| {
-        out.u32(FORMAT);
-    })?;
+    put_format(&mut meta)?;
     put_identity(&mut meta, identity)?;
     drop(meta);
     transaction.commit()?;
@@ -145,16 +139,7 @@ fn recover(database: &redb::Database, expected: &ExpectedIdentity) -> Result<Rec
     let purged = get_meta(&meta, "purged", LogPosition::decode)?;
     let committed = get_meta(&meta, "committed", LogPosition::decode)?;
     let (first, end, last) = check_frames(&transaction, purged)?;
-    Ok(RecoveredLog {
-        format: found,
-        identity,
-        vote,
-        purged,
-        committed,
-        first,
-        end,
-        last: last.or(purged),
-    })
+    Ok(RecoveredLog { identity, vote, purged, committed, first, end, last: last.or(purged) })
 }
 
 /// Checks all frames, and that no entry is missing. Returns the index of the first entry, the index
@@ -276,7 +261,7 @@ impl<'t> Tables<'t> {
         Ok(())
     }
 
-    /// Writes the entries that are not in `frames`, and the committed position.
+    /// Writes the entries that are not in `frames`, the format, and the committed position.
     fn finish(mut self, committed: Option<LogPosition>) -> Result<(), Error> {
         if self.builder.bytes() > NEWEST_FRAME_BYTES_MAX {
             self.flush()?;
@@ -287,6 +272,7 @@ impl<'t> Tables<'t> {
             })?,
             None => drop(self.meta.remove("newest")?),
         }
+        put_format(&mut self.meta)?;
         let Some(committed) = committed else { return Ok(()) };
         put_meta(&mut self.meta, "committed", |out| committed.encode(out))
     }
@@ -388,6 +374,10 @@ fn read_entries(
         }
     }
     Ok(entries)
+}
+
+fn put_format(meta: &mut Table<'_, &'static str, &'static [u8]>) -> Result<(), Error> {
+    put_meta(meta, "format", |out| _ = out.u32(FORMAT))
 }
 
 fn put_identity(

@@ -82,6 +82,16 @@ fn unframe<'a>(key: &[u8], framed: &'a [u8]) -> Result<(PairSummary, &'a [u8]), 
     Err(StateFileError::Damaged(format!("the value under key \"{shown}\"")))
 }
 
+/// Reads and checks all keys and values.
+fn summarise(data: &ReadOnlyTable<&[u8], &[u8]>) -> Result<ContentSummary, StateFileError> {
+    let mut found = ContentSummary::default();
+    for pair in data.iter()? {
+        let (key, framed) = pair?;
+        found.replace(None, Some(unframe(key.value(), framed.value())?.0));
+    }
+    Ok(found)
+}
+
 /// The open file. It is closed when the last view of it is dropped.
 #[derive(Debug)]
 pub(super) struct Database {
@@ -161,7 +171,7 @@ impl Database {
                 let (_, value) = unframe(name.as_bytes(), framed.value())?;
                 Ok(Some(value.to_vec()))
             };
-            let (header, contents) = StateFileHeader::decode(field)?;
+            let (header, contents) = StateFileHeader::decode(field, || summarise(&data))?;
             if header.format == FORMAT && data.len()? != contents.keys {
                 let (found, keys) = (data.len()?, contents.keys);
                 let what = format!("it holds {found} keys instead of {keys}");

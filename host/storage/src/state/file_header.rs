@@ -8,6 +8,9 @@ use super::database::StateFileError;
 use crate::{Identity, LogPosition};
 
 /// Format of the file. Files of another format are refused.
+///
+/// Release ed451dc wrote the same format, but without the size of the data in `contents`. The first
+/// flush adds the size.
 pub const FORMAT: u32 = 1;
 
 const POSITION_BYTES: usize = 16;
@@ -109,9 +112,10 @@ impl StateFileHeader {
     }
 
     /// Decodes the fields that `field` returns by name. Of a file in another format, reads only the
-    /// format.
+    /// format. `summarise` reads all data, and is called only if the header lacks their size.
     pub(super) fn decode(
         field: impl Fn(&str) -> Result<Option<Vec<u8>>, StateFileError>,
+        summarise: impl FnOnce() -> Result<ContentSummary, StateFileError>,
     ) -> Result<(Self, ContentSummary), StateFileError> {
         let required = |name: &str| {
             let damaged = || StateFileError::Damaged(format!("the field {name} is missing"));
@@ -141,7 +145,16 @@ impl StateFileHeader {
             },
             installed: position("installed")?,
         };
-        let contents: [u8; 24] = sized("contents", &required("contents")?)?;
+        let contents = required("contents")?;
+        if contents.len() == 16 {
+            let found = summarise()?;
+            if contents != [found.keys, found.sum].map(u64::to_le_bytes).concat() {
+                let what = "its keys and values do not match its header".to_owned();
+                return Err(StateFileError::Damaged(what));
+            }
+            return Ok((header, found));
+        }
+        let contents: [u8; 24] = sized("contents", &contents)?;
         let number = |at: usize| u64::from_le_bytes(contents.as_chunks().0[at]);
         Ok((header, ContentSummary { keys: number(0), sum: number(1), bytes: number(2) }))
     }
