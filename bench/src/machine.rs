@@ -7,7 +7,8 @@ use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use quorate_core::apply::{EntryResult, apply_skipping};
 use quorate_core::entry::{Entry, Operation};
-use quorate_core::limits::{CORE_LEVEL, Limits};
+use quorate_core::levels;
+use quorate_core::limits::Limits;
 use quorate_core::memory::InMemoryState;
 use quorate_core::meter::Meter;
 use quorate_core::module::{ModuleHash, Modules};
@@ -71,7 +72,7 @@ impl Machine {
         if activated.results != [(OperationResult::Activated { hash })] {
             bail!("the module was not activated: {:?}", activated.results);
         }
-        let levels = FeatureLevels { core: CORE_LEVEL, ..FeatureLevels::default() };
+        let levels = FeatureLevels { core: levels::NEWEST, ..FeatureLevels::default() };
         self.apply_operations(vec![Operation::RaiseLevels(levels)])?;
         self.apply_operations(vec![Operation::GenesisMark { genesis: [1; 32] }])?;
         Ok(hash)

@@ -200,7 +200,7 @@ fn failure_of(call: &RecordedCall) -> Option<Failure> {
 impl SimMachine {
     pub(crate) fn new(config: MachineConfig) -> Self {
         Self {
-            state: Arc::default(),
+            state: Arc::new(snapshots::at_newest_level(InMemoryState::default())),
             library: config.library,
             second_library: config.second_library,
             compare: config.compare,

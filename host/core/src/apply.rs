@@ -14,7 +14,6 @@ use quorate_protocol::SessionId;
 use crate::codec::RecordWriter;
 use crate::context::OperationId;
 use crate::entry::{Entry, Operation};
-use crate::keys;
 use crate::limits::Limits;
 use crate::meter::{ApplyPhase, Meter, PhaseGuard};
 use crate::module::{Modules, Trap};
@@ -23,10 +22,12 @@ use crate::records::{
 };
 use crate::result::{EndReason, OperationResult, Refusal};
 use crate::state::{Fault, KeyRange, Poison, StateView, Value};
+use crate::{keys, levels};
 
 pub(crate) mod activation;
 mod budget;
 mod commands;
+mod first_level;
 mod hash;
 mod keyed_commands;
 mod migration;
@@ -155,6 +156,8 @@ struct EntryExecutor<'a> {
     seed: [u8; 16],
     meta: StateMeta,
     limits: Limits,
+    /// Set if the entry is applied by the rules of [`levels::FIRST`].
+    is_first_level: bool,
     is_genesis_complete: bool,
     active: Option<ActiveModule>,
     migration: Option<Migration>,
@@ -231,7 +234,11 @@ impl<'a> EntryExecutor<'a> {
         meta.time_us = entry.time_us.max(meta.time_us.saturating_add(1));
         let limits: Limits = read(state, keys::LIMITS)?.unwrap_or_default();
         let levels: FeatureLevels = read(state, keys::LEVELS)?.unwrap_or_default();
-        let module = ModuleRunner::new(base, modules, limits.module.clone(), meter.clone());
+        let is_first_level = levels.core == levels::FIRST;
+        let mut module = ModuleRunner::new(base, modules, limits.module.clone(), meter.clone());
+        if is_first_level {
+            module.context.count_only_data();
+        }
         Ok(Self {
             base: state,
             modules,
@@ -239,6 +246,7 @@ impl<'a> EntryExecutor<'a> {
             seed: entry.seed,
             meta,
             limits,
+            is_first_level,
             is_genesis_complete: state.get(keys::GENESIS)?.is_some(),
             active: read(state, keys::ACTIVE_MODULE)?,
             migration: read(state, keys::MIGRATION)?,
@@ -349,6 +357,9 @@ impl<'a> EntryExecutor<'a> {
             engine: levels.engine.max(current.engine),
         };
         self.records.put(keys::LEVELS.to_vec(), &raised);
+        if self.is_first_level && raised.core > levels::FIRST {
+            self.convert_first_level_timers()?;
+        }
         Ok(OperationResult::Done)
     }
 

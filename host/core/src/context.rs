@@ -109,6 +109,8 @@ pub struct CallContext {
     effects: Vec<Effect>,
     access: Access,
     limits: ModuleLimits,
+    /// Usually [`RECORD_BYTES`].
+    record_bytes: u64,
     written_bytes: u64,
     effect_bytes: u64,
     /// Atomic, because reads count through `&self`, and the context must be `Sync`.
@@ -135,6 +137,7 @@ impl CallContext {
             effects: Vec::new(),
             access,
             limits,
+            record_bytes: RECORD_BYTES,
             written_bytes: 0,
             effect_bytes: 0,
             keys_walked: AtomicU64::new(0),
@@ -147,6 +150,11 @@ impl CallContext {
     /// Sets the name of the client that makes the next calls without a session.
     pub fn set_client(&mut self, client: Option<String>) {
         self.client = client;
+    }
+
+    /// Leaves [`RECORD_BYTES`] out of the limits, as the first core level does.
+    pub(crate) fn count_only_data(&mut self) {
+        self.record_bytes = 0;
     }
 
     /// Measures the time in host functions.
@@ -311,7 +319,7 @@ impl CallContext {
         let effect = decode_effect(encoded).ok_or(Trap::BadArgument)?;
         match &effect {
             Effect::Request { sessions, payload } => {
-                self.effect_bytes += sessions.len() as u64 * RECORD_BYTES;
+                self.effect_bytes += sessions.len() as u64 * self.record_bytes;
                 // A larger request would not fit into a frame, and block the outbox forever.
                 if self.effect_bytes > self.limits.effect_bytes_max
                     || payload.len() > REQUEST_BYTES_MAX
@@ -369,7 +377,7 @@ impl CallContext {
     }
 
     fn count_write(&mut self, bytes: usize) -> Result<(), Trap> {
-        self.written_bytes += bytes as u64 + RECORD_BYTES;
+        self.written_bytes += bytes as u64 + self.record_bytes;
         if self.written_bytes > self.limits.write_bytes_max {
             return Err(Trap::WriteLimit);
         }

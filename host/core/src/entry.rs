@@ -1,7 +1,7 @@
 //! Log entries. An entry is a batch of operations that share the time and a random seed.
 //!
 //! The encoding never changes, because every release must read old logs. New operations and fields
-//! need a new core level.
+//! need a new [core level](crate::levels).
 //!
 //! ```text
 //! entry      format u8 = 1 | time u64 (us since the Unix epoch) | seed [16] | count u32 | operations
@@ -172,6 +172,11 @@ pub enum DataPolicy {
 }
 
 impl Entry {
+    /// Returns the core level that the cluster must have before this entry is proposed.
+    pub fn level(&self) -> u32 {
+        self.operations.iter().map(Operation::level).max().unwrap_or(1)
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         let mut out = RecordWriter::new();
         out.u8(ENTRY_FORMAT).u64(self.time_us).raw(&self.seed);
@@ -215,6 +220,32 @@ impl Entry {
 }
 
 impl Operation {
+    /// Returns the core level that introduced the operation. A node that does not support this level
+    /// stops when it finds the operation in its log.
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::CreateSession(_)
+            | Self::ContinueSession { .. }
+            | Self::CloseSession { .. }
+            | Self::ExpireSession { .. }
+            | Self::Command { .. }
+            | Self::Acknowledge { .. }
+            | Self::Void(_)
+            | Self::FireTimer { .. }
+            | Self::ModuleChunk { .. }
+            | Self::Activate { .. }
+            | Self::MigrationStep { .. }
+            | Self::Reinstall { .. }
+            | Self::SetLimits(_)
+            | Self::RaiseLevels(_)
+            | Self::ConsistencyCheck { .. }
+            | Self::GenesisMark { .. }
+            | Self::RemoveModule { .. } => 1,
+            Self::SetMembershipPlan(_) | Self::RefuseGrowth => 2,
+            Self::KeyedCommand { .. } => 3,
+        }
+    }
+
     /// Returns true if the operation must be the only one of its entry. It is refused otherwise,
     /// because other operations change the state on which it was decided.
     pub fn must_be_alone(&self) -> bool {

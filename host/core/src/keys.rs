@@ -31,6 +31,8 @@
 //! 52 session[16]                     key of the session's deferred acknowledgement
 //! ```
 //!
+//! At the [first core level](crate::levels::FIRST), the name of a timer is only the module's key.
+//!
 //! Integers are big-endian, so that keys are in numeric order. Functions that return a
 //! [`KeyRange`] give the range of all keys of a kind.
 
@@ -197,6 +199,11 @@ pub fn due_and_name_of_timer(key: &[u8]) -> Option<(u64, &[u8])> {
 
 pub fn timer(name: &[u8]) -> Vec<u8> {
     concat(TIMER, &[name])
+}
+
+/// Returns the range of the [`timer`] keys.
+pub fn timers_by_name() -> KeyRange {
+    all(TIMER)
 }
 
 /// Returns the range of the [`timer_by_due`] and [`timer`] keys.

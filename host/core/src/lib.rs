@@ -11,6 +11,7 @@ pub mod context;
 pub mod data_check;
 pub mod entry;
 pub mod keys;
+pub mod levels;
 pub mod limits;
 pub mod memory;
 pub mod meter;

@@ -7,12 +7,6 @@ mod spec;
 
 pub use spec::{InvalidLimits, LIMIT_SPECS, LimitSpec, LimitUnit};
 
-/// Newest version of `core`'s behaviour and of the log entries that this code supports.
-///
-/// Level 2 has [`Operation::SetMembershipPlan`](crate::entry::Operation::SetMembershipPlan). From level
-/// 3 on, the cached responses of a session in one entry share a record.
-pub const CORE_LEVEL: u32 = 3;
-
 /// Replicated limits, in milliseconds and bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use quorate_protocol::{Generation, RequestId, SessionId};
 
 use crate::apply::activation;
-use crate::keys;
-use crate::limits::{CORE_LEVEL, Limits};
+use crate::limits::Limits;
 use crate::module::{Manifest, ModuleHash, Modules};
 use crate::module_input::{CallHeader, tag};
 use crate::pre_migration_view::PreMigrationView;
@@ -17,6 +16,7 @@ use crate::records::{
     SessionProgress, StateMeta, read,
 };
 use crate::state::{Fault, Order, StateView, Value, Visit, key_after};
+use crate::{keys, levels};
 
 pub fn meta(state: &dyn StateView) -> Result<StateMeta, Fault> {
     Ok(read(state, keys::META)?.unwrap_or_default())
@@ -30,14 +30,14 @@ pub fn levels(state: &dyn StateView) -> Result<FeatureLevels, Fault> {
     Ok(read(state, keys::LEVELS)?.unwrap_or_default())
 }
 
-/// Returns the membership plan. `None` until the first leader with core level 2 writes it.
+/// Returns the membership plan. `None` until a leader has written it.
 pub fn membership_plan(state: &dyn StateView) -> Result<Option<MembershipPlan>, Fault> {
     read(state, keys::MEMBERSHIP_PLAN)
 }
 
 /// Returns the newest levels that this node supports.
 pub fn supported_levels(modules: &dyn Modules) -> FeatureLevels {
-    FeatureLevels { core: CORE_LEVEL, engine: modules.level_max() }
+    FeatureLevels { core: levels::NEWEST, engine: modules.level_max() }
 }
 
 /// Fails if this node does not support the levels of the cluster.

@@ -101,6 +101,16 @@ pub struct MembershipPlan {
     pub members: BTreeMap<u64, PlannedMember>,
 }
 
+impl MembershipPlan {
+    /// Returns the plan of a cluster whose members have never changed.
+    pub fn first<'a>(cluster: [u8; 16], nodes: impl IntoIterator<Item = &'a u64>) -> Self {
+        let members: BTreeMap<_, _> =
+            nodes.into_iter().map(|node| (*node, PlannedMember::FOUNDER)).collect();
+        let next_node = members.last_key_value().map_or(1, |(last, _)| last + 1);
+        Self { version: 1, cluster, next_node, members }
+    }
+}
+
 #[derive(Clone, PartialEq, Eq)]
 pub struct PlannedMember {
     /// Key with which an invited node proves that it may join. Zeros for a node that formed the

@@ -1,7 +1,7 @@
 //! Commands are executed exactly once. Clients rely on the order of the checks.
 
 use quorate_core::keys::TimerEvent;
-use quorate_core::limits::CORE_LEVEL;
+use quorate_core::levels;
 use quorate_core::module::Trap;
 use quorate_core::result::{OperationResult, Refusal, Response};
 use quorate_protocol::{Generation, RequestId};
@@ -100,7 +100,7 @@ fn responses_from_before_a_level_was_raised_are_found_and_evicted() {
     let say = |text: &[u8]| [Action::Say(text.to_vec())];
     machine.apply(vec![command(1, 1, &say(b"1")), command(1, 2, &say(b"2"))]);
     machine.apply(vec![command(2, 1, &say(b"1"))]);
-    machine.one(raise_level(CORE_LEVEL));
+    machine.one(raise_level(levels::NEWEST));
     machine.apply(vec![command(1, 3, &say(b"3")), command(1, 4, &say(b"4"))]);
     for (request, index, text) in [(1, 6, b"1"), (2, 6, b"2"), (3, 9, b"3"), (4, 9, b"4")] {
         assert_eq!(machine.one(command(1, request, &say(text))), success(index, text));

@@ -15,6 +15,7 @@ mod overlay;
 mod poison;
 mod properties;
 mod queries;
+mod releases;
 mod sessions;
 mod stored_modules;
 mod support;

@@ -4,7 +4,8 @@ use std::slice;
 
 use quorate_core::codec::DecodeError;
 use quorate_core::entry::{CHUNK_BYTES_MAX, DataPolicy, Entry, Operation};
-use quorate_core::limits::{CORE_LEVEL, Limits};
+use quorate_core::levels;
+use quorate_core::limits::Limits;
 use quorate_core::module::{Export, Trap};
 use quorate_core::module_input::tag;
 use quorate_core::query;
@@ -436,7 +437,8 @@ fn entry_of_a_newer_release_stops_the_node() {
         let entry = Entry { time_us: 1, seed: [0; 16], operations: vec![operation] };
         entry.encode()
     };
-    let newer = entry(Operation::RaiseLevels(FeatureLevels { core: CORE_LEVEL + 1, engine: 1 }));
+    let newer =
+        entry(Operation::RaiseLevels(FeatureLevels { core: levels::NEWEST + 1, engine: 1 }));
     let newer_engine = entry(Operation::RaiseLevels(FeatureLevels { core: 1, engine: 4 }));
     let mut unknown = entry(consistency_check(b"", b""));
     // The kind of the first operation comes after the format, time, seed and count.

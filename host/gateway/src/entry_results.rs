@@ -146,14 +146,16 @@ impl Gateway {
             Requester::AdminClose { reply, .. } => send_reply(
                 reply,
                 Err(match error {
-                    ProposeError::NotLeader => CloseRefused::NotLeader,
+                    ProposeError::NotLeader | ProposeError::Level { .. } => CloseRefused::NotLeader,
                     ProposeError::Discarded | ProposeError::Stopped(_) => CloseRefused::Unknown,
                 }),
             ),
             Requester::AdminProposal { reply } => send_reply(
                 reply,
                 Err(match error {
-                    ProposeError::NotLeader => ProposalRefused::NotLeader,
+                    ProposeError::NotLeader | ProposeError::Level { .. } => {
+                        ProposalRefused::NotLeader
+                    }
                     ProposeError::Discarded | ProposeError::Stopped(_) => ProposalRefused::Unknown,
                 }),
             ),

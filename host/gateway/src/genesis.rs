@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use quorate_core::apply::EntryResult;
 use quorate_core::entry::Operation;
-use quorate_core::limits::{CORE_LEVEL, Limits};
+use quorate_core::limits::Limits;
 use quorate_core::module::ModuleHash;
 use quorate_core::query;
-use quorate_core::records::{FeatureLevels, NotActivated, Record as _};
+use quorate_core::records::{NotActivated, Record as _};
 use quorate_core::result::OperationResult;
 use quorate_core::stored_modules;
 
-use quorate_raft::{Consensus, ProposeError};
+use quorate_raft::Consensus;
 use quorate_runtime::drive::Driver;
 use quorate_storage::state::StateStore;
 
@@ -112,9 +112,6 @@ pub async fn complete(
     }
     let active = query::active_module(&*view)?;
     drop(view);
-    // Nodes of earlier releases cannot form a cluster with this one.
-    let levels = FeatureLevels { core: CORE_LEVEL, ..FeatureLevels::default() };
-    propose(driver, consensus, Operation::RaiseLevels(levels)).await?;
     propose(driver, consensus, Operation::SetLimits(genesis.limits.clone())).await?;
     if active.is_none() {
         genesis.check()?;
@@ -140,7 +137,5 @@ async fn propose(
     operation: Operation,
 ) -> Result<Arc<EntryResult>, Error> {
     let proposed = consensus.propose_operations(driver.wall_us(), vec![operation]).await;
-    proposed.map_err(|error| match error {
-        ProposeError::NotLeader | ProposeError::Discarded | ProposeError::Stopped(_) => Error::Lost,
-    })
+    proposed.map_err(|_| Error::Lost)
 }

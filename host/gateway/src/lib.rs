@@ -19,7 +19,7 @@ use quorate_protocol::Version;
 use quorate_protocol::v2::{Member, Outcome, SessionCloseReason};
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::ApplyStatus;
-use quorate_raft::{Consensus, Leadership, ProposeError};
+use quorate_raft::{Consensus, Leadership, Proposal, ProposeError};
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{Metrics, Stage};
 use quorate_storage::BoxFuture;
@@ -500,14 +500,14 @@ impl Gateway {
             let time_us = leader.clock.now_us(self.deps.driver.now());
             let Batch { operations, requesters, .. } = batch;
             let entry = Entry { time_us, seed: self.deps.driver.random(), operations };
-            let encoded = self.encode(&entry, &requesters);
+            let proposal = self.encode(&entry, &requesters);
             let submitted_at = self.deps.driver.now();
-            match self.deps.consensus.submit(encoded).await {
+            match self.deps.consensus.submit(proposal).await {
                 Ok(applied) => self.entries.push_back(Box::pin(async move {
                     CompletedEntry { term, submitted_at, requesters, result: applied.await }
                 })),
-                Err(stopped) => {
-                    let result = Err(ProposeError::Stopped(stopped));
+                Err(error) => {
+                    let result = Err(error);
                     return self.entry_completed(CompletedEntry {
                         term,
                         submitted_at,
@@ -519,7 +519,7 @@ impl Gateway {
         }
     }
 
-    fn encode(&self, entry: &Entry, requesters: &[Requester]) -> Vec<u8> {
+    fn encode(&self, entry: &Entry, requesters: &[Requester]) -> Proposal {
         let metrics = &self.deps.metrics;
         let began = self.deps.driver.now();
         let arrivals = requesters.iter().filter_map(|requester| match requester {
@@ -529,10 +529,10 @@ impl Gateway {
         if let Some(first) = arrivals.min() {
             metrics.stage(Stage::BatchWait, began.saturating_duration_since(first));
         }
-        let encoded = entry.encode();
+        let proposal = Proposal::new(entry);
         let took = self.deps.driver.now().saturating_duration_since(began);
         metrics.stage(Stage::Encode, took);
-        encoded
+        proposal
     }
 
     fn start_reads(&mut self) {

@@ -1,16 +1,16 @@
 //! Takeover: the steps of a new leader before it serves clients.
 //!
 //! A ReadIndex in its own term ensures that the leader has applied everything that was acknowledged
-//! before. Then the leader completes genesis if the cluster is new, ends the sessions of another
-//! cluster if the data comes from there, and loads the sessions.
+//! before. Then the leader raises a low core level, completes genesis if the cluster is new, ends the
+//! sessions of another cluster if the data comes from there, and loads the sessions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::entry::Operation;
-use quorate_core::query;
-use quorate_core::records::{MembershipPlan, PlannedMember};
+use quorate_core::records::{FeatureLevels, MembershipPlan, PlannedMember};
 use quorate_core::state::Fault;
+use quorate_core::{levels, query};
 
 use super::GatewayDeps;
 use super::leader_state::LoadedState;
@@ -47,6 +47,7 @@ pub(super) async fn take_over(deps: GatewayDeps, term: u64) -> Takeover {
 async fn attempt(deps: &GatewayDeps) -> Result<LoadedState, TakeoverError> {
     let confirmed = deps.consensus.read_index().await;
     confirmed.map_err(|_| TakeoverError::NotConfirmed)?;
+    raise_to_common_level(deps).await?;
     let genesis = genesis::complete(&deps.driver, &deps.consensus, &deps.state, &deps.genesis);
     genesis.await.map_err(|error| match error {
         genesis::Error::Lost => TakeoverError::NotConfirmed,
@@ -57,6 +58,17 @@ async fn attempt(deps: &GatewayDeps) -> Result<LoadedState, TakeoverError> {
     })?;
     leave_old_cluster(deps).await?;
     LoadedState::load(&*deps.state.view()).map_err(TakeoverError::Fault)
+}
+
+/// Raises the core level of a new cluster, or of data that release ed451dc has written.
+async fn raise_to_common_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
+    let current = query::levels(&*deps.state.view()).map_err(TakeoverError::Fault)?;
+    if current.core < levels::COMMON {
+        let raise = Operation::RaiseLevels(FeatureLevels { core: levels::COMMON, ..current });
+        let proposed = deps.consensus.propose_operation(raise).await;
+        proposed.map_err(|_| TakeoverError::NotConfirmed)?;
+    }
+    Ok(())
 }
 
 /// Ends all sessions if the data comes from another cluster (`host/node/src/node/fork.rs`), and

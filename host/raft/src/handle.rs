@@ -13,8 +13,10 @@ use openraft::raft::ReadPolicy;
 use quorate_core::apply::EntryResult;
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::state::Fault;
+use quorate_core::{levels, query};
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::BoxFuture;
+use quorate_storage::state::StateStore;
 use tokio::sync::{oneshot, watch};
 
 use super::machine::StateMachineAdapter;
@@ -28,6 +30,7 @@ pub type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 pub struct Consensus {
     raft: Raft,
     driver: Driver,
+    state: StateStore,
     leadership: watch::Receiver<Leadership>,
     failure: Arc<NodeFailure>,
     reports: PeerReports,
@@ -50,6 +53,20 @@ pub struct Leadership {
     pub leader: Option<NodeId>,
 }
 
+/// An encoded entry for the log.
+#[derive(Debug)]
+pub struct Proposal {
+    bytes: Bytes,
+    /// Core level that the entry needs.
+    level: u32,
+}
+
+impl Proposal {
+    pub fn new(entry: &Entry) -> Self {
+        Self { bytes: entry.encode().into(), level: entry.level() }
+    }
+}
+
 /// The reason why an entry was not applied here.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
@@ -60,6 +77,11 @@ pub enum ProposeError {
     /// log.
     #[error("the entry was discarded, or its outcome is unknown")]
     Discarded,
+    /// The entry was never in the log, because a member may not know one of its operations.
+    #[error(
+        "this needs core level {needed}, but the cluster is at level {current}: upgrade all nodes"
+    )]
+    Level { needed: u32, current: u32 },
     #[error(transparent)]
     Stopped(#[from] Stopped),
 }
@@ -185,6 +207,7 @@ impl Consensus {
     pub fn new(
         raft: Raft,
         driver: Driver,
+        state: StateStore,
         failure: Arc<NodeFailure>,
         reports: PeerReports,
     ) -> Self {
@@ -197,20 +220,21 @@ impl Consensus {
                 sender.send_if_modified(|known| std::mem::replace(known, now) != now);
             }
         });
-        Self { raft, driver, leadership, failure, reports }
+        Self { raft, driver, state, leadership, failure, reports }
     }
 
     /// Appends an entry to the log. The order of the calls is the order in the log. The returned
     /// future completes when the entry is applied here, or when this node cannot learn its outcome.
     ///
     /// # Errors
-    /// [`Stopped`] if consensus is not running. The entry is in no log then.
+    /// If consensus is not running, or the entry needs a higher level. The entry is in no log then.
     pub async fn submit(
         &self,
-        entry: Vec<u8>,
-    ) -> Result<BoxFuture<'static, Result<AppliedEntry, ProposeError>>, Stopped> {
+        proposal: Proposal,
+    ) -> Result<BoxFuture<'static, Result<AppliedEntry, ProposeError>>, ProposeError> {
+        self.check_level(proposal.level)?;
         let (responder, completed) = ProgressResponder::complete_only();
-        let entry = EntryBytes(Bytes::from(entry));
+        let entry = EntryBytes(proposal.bytes);
         self.raft.client_write_ff(entry, Some(responder)).await.map_err(|_| Stopped)?;
         Ok(Box::pin(async move {
             match completed.await {
@@ -219,6 +243,21 @@ impl Consensus {
                 Ok(Err(_)) | Err(_) => Err(ProposeError::Discarded),
             }
         }))
+    }
+
+    /// Checks the level of the applied state. Levels never fall, so it holds for a new entry, too.
+    fn check_level(&self, needed: u32) -> Result<(), ProposeError> {
+        if needed == levels::FIRST {
+            return Ok(());
+        }
+        match query::levels(&*self.state.view()) {
+            Ok(current) if current.core >= needed => Ok(()),
+            Ok(current) => Err(ProposeError::Level { needed, current: current.core }),
+            Err(fault) => {
+                self.fail(fault);
+                Err(Stopped.into())
+            }
+        }
     }
 
     /// Proposes an operation that the node itself needs, and waits until it is applied here. Leaves
@@ -244,7 +283,7 @@ impl Consensus {
         operations: Vec<Operation>,
     ) -> Result<Arc<EntryResult>, ProposeError> {
         let entry = Entry { time_us, seed: self.driver.random(), operations };
-        self.submit(entry.encode()).await?.await.map(|entry| entry.applied)
+        self.submit(Proposal::new(&entry)).await?.await.map(|entry| entry.applied)
     }
 
     /// Confirms that this node may answer a query (ReadIndex; Raft dissertation, section 6.4).

@@ -384,7 +384,7 @@ fn into_snapshot(snapshot: StateSnapshot) -> Result<Snapshot, std::io::Error> {
 }
 
 /// Returns openraft's description of a received snapshot.
-pub(super) fn received_meta(received: &ReceivedSnapshot) -> Result<SnapshotMeta, std::io::Error> {
+pub fn received_meta(received: &ReceivedSnapshot) -> Result<SnapshotMeta, std::io::Error> {
     Ok(SnapshotMeta {
         last_log_id: Some(to_log_id(received.position())),
         last_membership: decode_membership(received.membership())?,

@@ -7,6 +7,11 @@
 //!
 //! A stream begins with an envelope of kind [`Kind::AppendStream`]. Each further frame is the body
 //! of an append.
+//!
+//! A released body never changes, because older nodes refuse bytes that they do not know. New
+//! information gets a new [`Kind`]. A node may rely on that call from the
+//! [core level](quorate_core::levels) on that came with it, because all members then know it. Before,
+//! it must do without the answer: an older node refuses the call, and nothing else happens.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +35,8 @@ mod digest;
 mod join;
 mod levels;
 mod module;
+#[cfg(test)]
+mod release_test;
 mod snapshot;
 
 pub(super) use digest::{decode_digest, decode_digest_index, encode_digest, encode_digest_index};

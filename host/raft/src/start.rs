@@ -45,6 +45,7 @@ pub async fn start(
     failure: Arc<NodeFailure>,
 ) -> Result<StartedRaft, String> {
     let (driver, metrics) = (applier.driver.clone(), Arc::clone(&applier.metrics));
+    let state = applier.state.clone();
     let (node, peers) = (local_node.name().node, Peers::default());
     let network =
         Network::new(local_node, transport, log.clone(), peers.clone(), driver.clone(), metrics);
@@ -55,7 +56,7 @@ pub async fn start(
     let config = raft_config(options.cluster_name, options.timing)?;
     let raft = Raft::new(node, config, network, log.clone(), state_machine).await;
     let raft = raft.map_err(|error| error.to_string())?;
-    let consensus = Consensus::new(raft, driver, failure, peers.reports.clone());
+    let consensus = Consensus::new(raft, driver, state, failure, peers.reports.clone());
     Ok(StartedRaft { consensus, peers, apply_thread, apply_loop })
 }
 

@@ -338,23 +338,24 @@ impl LogStore {
         self.write_and_wait(LogWrite::Cluster(cluster)).await
     }
 
-    /// Moves the log to another cluster, which begins with `entry`. Also saves a vote, so that the
+    /// Moves the log to another cluster, which begins with `entries`. Also saves a vote, so that the
     /// next leader has a later term than all entries. Returns when this is durable. If it is
     /// interrupted, everything was written, or nothing.
     ///
     /// # Errors
-    /// [`Error::Request`] if the entry does not follow the last one. Also if the log failed or is
+    /// [`Error::Request`] if the entries do not follow the last one. Also if the log failed or is
     /// closed.
-    pub async fn fork(&self, cluster: [u8; 16], entry: LogEntry) -> io::Result<()> {
+    pub async fn fork(&self, cluster: [u8; 16], entries: Vec<LogEntry>) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
         let done: OnDurable = Box::new(move |result| drop(sender.send(result)));
         {
             // While the queue is locked, the log thread cannot take a part of it.
             let mut log = self.shared().in_memory();
             log.check().map_err(IntoIo::into_io)?;
-            let term = log.vote.map_or(0, |vote| vote.term).max(entry.position.term);
+            let term = entries.last().map_or(0, |entry| entry.position.term);
+            let term = log.vote.map_or(term, |vote| vote.term.max(term));
             let vote = Vote { term, node: log.identity.node, is_committed: false };
-            log.append(vec![entry], done)?;
+            log.append(entries, done)?;
             log.enqueue(LogWrite::Vote(vote), 0, None);
             log.enqueue(LogWrite::Cluster(cluster), 0, None);
         }

@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_core::entry::Operation;
+use quorate_core::keys::{self, TimerEvent};
 use quorate_core::memory::InMemoryState;
-use quorate_core::query;
+use quorate_core::records::{FeatureLevels, Record as _, Timer};
 use quorate_core::snapshot::{
     CHUNK_BYTES_MAX, SnapshotDecodeError, SnapshotDecoder, SnapshotEncoder, SnapshotHeader,
     SnapshotSource,
 };
+use quorate_core::{levels, query};
 
 use super::SimMachine;
 use crate::failure::{Problem, StartError};
@@ -18,6 +21,8 @@ pub(crate) struct Restored {
     pub(crate) state: InMemoryState,
     /// Log index of the last applied entry.
     pub(crate) index: u64,
+    /// Set if a simulation wrote the snapshot.
+    is_simulated: bool,
 }
 
 /// Reads and checks a snapshot.
@@ -27,7 +32,27 @@ pub(crate) fn restore(source: impl SnapshotSource) -> Result<Restored, SnapshotD
     while let Some(record) = reader.next_record()? {
         state.insert(record.key.to_vec(), record.value.into());
     }
-    Ok(Restored { state: InMemoryState(state), index: header.index })
+    let is_simulated = header.cluster == [0; 16];
+    Ok(Restored { state: InMemoryState(state), index: header.index, is_simulated })
+}
+
+fn newest_levels() -> FeatureLevels {
+    FeatureLevels { core: levels::NEWEST, ..FeatureLevels::default() }
+}
+
+/// Sets the core level without a log entry, and so without converting anything.
+pub(super) fn at_newest_level(mut state: InMemoryState) -> InMemoryState {
+    state.0.insert(keys::LEVELS.to_vec(), newest_levels().to_bytes().into());
+    state
+}
+
+/// Returns true if all timers have the names and records of the levels after the first.
+fn has_newer_timers(state: &InMemoryState) -> bool {
+    let (start, end) = keys::timers_by_name();
+    state.0.range(start..end).all(|(key, value)| {
+        TimerEvent::from_name(&key[1..]).is_some()
+            && Timer::from_bytes(value).is_ok_and(|timer| timer.first_due_us <= timer.due_us)
+    })
 }
 
 fn encode(state: &InMemoryState, index: u64) -> std::io::Result<Vec<u8>> {
@@ -54,9 +79,18 @@ impl SimMachine {
             return Err(StartError::Snapshot(text));
         }
         self.limits = query::limits(&restored.state)?;
-        self.state = Arc::new(restored.state);
+        // The simulator of release 386b63d wrote the newer timers, but no level.
+        let mut state = restored.state;
+        if restored.is_simulated && has_newer_timers(&state) {
+            state = at_newest_level(state);
+        }
+        let is_older = query::levels(&state)?.core < levels::NEWEST;
+        self.state = Arc::new(state);
         self.index = restored.index;
         self.now_us = meta.time_us;
+        if is_older {
+            self.apply(Operation::RaiseLevels(newest_levels()))?;
+        }
         Ok(())
     }
 

@@ -241,11 +241,9 @@ impl EntryExecutor<'_> {
                 Effect::Request { sessions, payload } => self.send_request(sessions, &payload)?,
                 Effect::SetTimer { due_us, key, payload } => {
                     let timer = Timer { due_us, first_due_us: due_us, payload: payload.to_vec() };
-                    self.set_timer(TimerEvent::Module(&key), &timer)?;
+                    self.set_timer(TimerEvent::Module(&key), timer)?;
                 }
-                Effect::CancelTimer { key } => {
-                    self.cancel_timer(&TimerEvent::Module(&key).name())?;
-                }
+                Effect::CancelTimer { key } => self.cancel_timer(TimerEvent::Module(&key))?,
                 Effect::CloseSession { session } => {
                     self.end_session(SessionId(session), EndReason::ClosedByModule)?;
                 }

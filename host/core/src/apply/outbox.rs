@@ -51,12 +51,17 @@ impl EntryExecutor<'_> {
             self.records.put(keys::payload_references(id), &PayloadReferences(references));
         }
         for session in slow {
-            if self.module.budget.is_exhausted_for_hooks() {
+            if self.must_postpone_deletions() {
                 break;
             }
             self.end_session(session, EndReason::Slow)?;
         }
         Ok(())
+    }
+
+    /// Returns true if the entry has no budget left to delete requests and to tell the module.
+    fn must_postpone_deletions(&self) -> bool {
+        !self.is_first_level && self.module.budget.is_exhausted_for_hooks()
     }
 
     /// Puts a request into an outbox. Returns `None` if the session does not exist.
@@ -83,7 +88,7 @@ impl EntryExecutor<'_> {
         let mut progress = self.check_session(session, generation)?;
         let up_to = up_to.min(progress.last_request);
         if up_to >= progress.first_unacknowledged() {
-            if self.module.budget.is_exhausted_for_hooks() {
+            if self.must_postpone_deletions() {
                 // The module could not be told. The client acknowledges the request again.
                 return Err(Refusal::Overloaded.into());
             }
@@ -112,7 +117,9 @@ impl EntryExecutor<'_> {
             };
             self.records.delete(key);
             self.release_payload(request.payload)?;
-            self.module.budget.add_deleted_request();
+            if !self.is_first_level {
+                self.module.budget.add_deleted_request();
+            }
             progress.outbox -= 1;
             progress.outbox_bytes -= u64::from(request.bytes) + OUTBOX_RECORD_BYTES;
         }

@@ -76,7 +76,7 @@ impl EntryExecutor<'_> {
         secret_hash: [u8; 32],
     ) -> Result<OperationResult, EarlyExit> {
         let progress = self.records.progress(session)?;
-        if progress.is_some_and(|progress| progress.is_used()) {
+        if !self.is_first_level && progress.is_some_and(|progress| progress.is_used()) {
             return Err(Refusal::Superseded.into());
         }
         let key = keys::profile(session);

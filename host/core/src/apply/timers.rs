@@ -1,5 +1,6 @@
 //! Timers of the module, and events that are repeated because the module failed.
 
+use super::first_level::FirstLevelTimer;
 use super::{ApplyEvent, EarlyExit, EntryExecutor};
 use crate::keys::{self, TimerEvent};
 use crate::module_input::tag;
@@ -8,22 +9,41 @@ use crate::result::{OperationResult, Refusal};
 use crate::state::Fault;
 
 impl EntryExecutor<'_> {
-    pub(super) fn set_timer(&mut self, event: TimerEvent<'_>, timer: &Timer) -> Result<(), Fault> {
-        let name = event.name();
-        self.cancel_timer(&name)?;
-        self.records.put(keys::timer(&name), timer);
-        self.records.put_bytes(keys::timer_by_due(timer.due_us, &name), []);
-        self.events.push(ApplyEvent::TimerSet { due_us: timer.due_us });
+    pub(super) fn set_timer(&mut self, event: TimerEvent<'_>, timer: Timer) -> Result<(), Fault> {
+        self.cancel_timer(event)?;
+        let (name, due_us) = (self.timer_name(event), timer.due_us);
+        if self.is_first_level {
+            self.records.put(keys::timer(&name), &FirstLevelTimer(timer));
+        } else {
+            self.records.put(keys::timer(&name), &timer);
+        }
+        self.records.put_bytes(keys::timer_by_due(due_us, &name), []);
+        self.events.push(ApplyEvent::TimerSet { due_us });
         Ok(())
     }
 
-    pub(super) fn cancel_timer(&mut self, name: &[u8]) -> Result<(), Fault> {
-        let key = keys::timer(name);
-        if let Some(timer) = self.records.read::<Timer>(&key)? {
-            self.records.delete(key);
-            self.records.delete(keys::timer_by_due(timer.due_us, name));
+    pub(super) fn cancel_timer(&mut self, event: TimerEvent<'_>) -> Result<(), Fault> {
+        let name = self.timer_name(event);
+        if let Some(timer) = self.timer(&name)? {
+            self.records.delete(keys::timer(&name));
+            self.records.delete(keys::timer_by_due(timer.due_us, &name));
         }
         Ok(())
+    }
+
+    fn timer_name(&self, event: TimerEvent<'_>) -> Vec<u8> {
+        match event {
+            TimerEvent::Module(key) if self.is_first_level => key.to_vec(),
+            event => event.name(),
+        }
+    }
+
+    fn timer(&self, name: &[u8]) -> Result<Option<Timer>, Fault> {
+        let key = keys::timer(name);
+        if self.is_first_level {
+            return Ok(self.records.read(&key)?.map(|FirstLevelTimer(timer)| timer));
+        }
+        self.records.read(&key)
     }
 
     pub(super) fn fire_timer(
@@ -31,7 +51,7 @@ impl EntryExecutor<'_> {
         name: &[u8],
         due_us: u64,
     ) -> Result<OperationResult, EarlyExit> {
-        let timer: Option<Timer> = self.records.read(&keys::timer(name))?;
+        let timer = self.timer(name)?;
         let timer = timer.filter(|timer| timer.due_us == due_us).ok_or(Refusal::Superseded)?;
         if self.is_migrating() {
             return Err(Refusal::Migrating.into());
@@ -40,9 +60,13 @@ impl EntryExecutor<'_> {
             // The leader proposes this again.
             return Err(Refusal::Overloaded.into());
         }
-        let event = TimerEvent::from_name(name)
-            .ok_or_else(|| Fault::new(format!("a timer has the unknown name {name:02x?}")))?;
-        self.cancel_timer(name)?;
+        let event = if self.is_first_level {
+            TimerEvent::Module(name)
+        } else {
+            TimerEvent::from_name(name)
+                .ok_or_else(|| Fault::new(format!("a timer has the unknown name {name:02x?}")))?
+        };
+        self.cancel_timer(event)?;
         let is_success = match event {
             TimerEvent::Module(key) => self.call_hook(None, tag::TIMER, |input| {
                 input.extend_from_slice(&timer.first_due_us.to_le_bytes());
@@ -71,9 +95,12 @@ impl EntryExecutor<'_> {
         first_due_us: u64,
         payload: Vec<u8>,
     ) -> Result<(), Fault> {
+        if self.is_first_level {
+            return Ok(());
+        }
         let now_us = self.meta.time_us;
         let pause_us = now_us.saturating_sub(first_due_us).clamp(1_000_000, 60_000_000);
         let due_us = now_us.saturating_add(pause_us);
-        self.set_timer(event, &Timer { due_us, first_due_us, payload })
+        self.set_timer(event, Timer { due_us, first_due_us, payload })
     }
 }

@@ -8,7 +8,7 @@ use quorate_core::module_input::tag;
 use quorate_core::query;
 use quorate_core::records::{
     CachedResponse, DeferredEvent, Migration, ModuleRecord, OutboxEntry, PayloadReferences, Record,
-    SessionProfile, SessionProgress, SharedResponses, Timer, UndoValue,
+    SessionProfile, SessionProgress, SharedResponses, UndoValue,
 };
 use quorate_core::state::Value;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
@@ -151,9 +151,9 @@ fn migrations(state: &InMemoryState) {
 
 #[track_caller]
 fn timers(state: &InMemoryState) {
-    let by_key: BTreeSet<(u64, Vec<u8>)> = records::<Timer>(state, 0x21)
-        .into_iter()
-        .map(|(key, timer)| (timer.due_us, key.to_vec()))
+    // At every level, the record begins with the due time.
+    let by_key: BTreeSet<(u64, Vec<u8>)> = under(state, 0x21)
+        .map(|(key, timer)| (RecordReader::new(timer).u64().unwrap(), key.to_vec()))
         .collect();
     let by_due: BTreeSet<(u64, Vec<u8>)> = under(state, 0x20)
         .map(|(key, value)| {

@@ -8,7 +8,8 @@ use quorate_core::apply::{EntryResult, Skip, apply_skipping};
 use quorate_core::context::MODULE_DATA;
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::keys::{self, TimerEvent};
-use quorate_core::limits::{CORE_LEVEL, Limits};
+use quorate_core::levels;
+use quorate_core::limits::Limits;
 use quorate_core::meter::{ApplyPhase, Meter};
 use quorate_core::query;
 use quorate_core::records::{FeatureLevels, Record, SessionProgress, Timer, read};
@@ -75,7 +76,7 @@ impl Machine {
     /// Returns a machine without entries, at the newest core level.
     pub(crate) fn empty() -> Self {
         let mut machine = Self::default();
-        let levels = FeatureLevels { core: CORE_LEVEL, engine: 1 }.to_bytes();
+        let levels = FeatureLevels { core: levels::NEWEST, engine: 1 }.to_bytes();
         let levels = BTreeMap::from([(keys::LEVELS.to_vec(), Some(levels.into()))]);
         Arc::make_mut(&mut machine.state).write(levels);
         machine

@@ -8,17 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use quorate_core::entry::{Entry, Operation};
 use quorate_core::module::Manifest;
 use quorate_core::query;
+use quorate_core::records::MembershipPlan;
 use quorate_core::snapshot::SnapshotSource;
 use quorate_core::state::{Fault, StateView};
 use quorate_raft::encoding::only_member;
 use quorate_raft::machine;
-use quorate_raft::types::{Member, NodeId};
+use quorate_raft::types::{Member, NodeId, StoredMembership};
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
 use quorate_storage::disk::Disk;
-use quorate_storage::log::{ExpectedIdentity, LogStore};
+use quorate_storage::log::{EntryKind, ExpectedIdentity, LogEntry, LogStore};
 use quorate_storage::state::{self, ReceiveError, StateStore};
 use quorate_storage::{Identity, LogPosition};
 
@@ -38,6 +40,7 @@ pub struct Survivor {
     /// Index of the last entry that this node knows to be committed.
     pub committed: u64,
     pub sessions: u64,
+    missing_plan: Option<MembershipPlan>,
     disk: Arc<dyn Disk>,
     driver: Driver,
 }
@@ -62,10 +65,8 @@ pub enum ForkError {
     NotEmpty,
     #[error("node {node} is the only voter of its cluster, and needs no other node")]
     OnlyVoter { node: NodeId },
-    #[error(
-        "the data has no membership plan. A cluster writes one when all its nodes run this release"
-    )]
-    NoPlan,
+    #[error("no running cluster has written this data")]
+    NoCluster,
     #[error(transparent)]
     Files(#[from] raft_group::Error),
     #[error(transparent)]
@@ -95,9 +96,10 @@ impl Survivor {
         driver: Driver,
     ) -> Result<Self, ForkError> {
         let view = state.view();
-        query::membership_plan(&*view)?.ok_or(ForkError::NoPlan)?;
         let Identity { node, cluster, .. } = log.identity();
-        let voters = machine::membership(state)?.voter_ids().collect();
+        let membership = machine::membership(state)?;
+        let missing_plan = missing_plan(&*view, cluster, &membership)?;
+        let voters = membership.voter_ids().collect();
         if voters == BTreeSet::from([node]) {
             return Err(ForkError::OnlyVoter { node });
         }
@@ -105,9 +107,10 @@ impl Survivor {
             node,
             cluster,
             voters,
-            last: log.bounds().last.ok_or(ForkError::NoPlan)?,
+            last: log.bounds().last.ok_or(ForkError::NoCluster)?,
             committed: log.committed().max(state.applied()).map_or(0, |position| position.index),
             sessions: query::meta(&*view)?.sessions,
+            missing_plan,
             disk,
             driver,
         })
@@ -123,7 +126,7 @@ impl Survivor {
         // Until the log is written, the state must fit both clusters.
         state.adopt_cluster([0; 16]);
         state.flush_memtable().await?;
-        begin_log(&self.driver, &log, self.last).await?;
+        begin_log(&self.driver, &log, self.last, self.missing_plan).await?;
         state.adopt_cluster(log.identity().cluster);
         state.flush_memtable().await?;
         close(log, state).await;
@@ -168,13 +171,17 @@ async fn restore_files(
     }
     let received = receiver.finish().await?;
     let last = received.position();
-    let restored = RestoredSnapshot::read(last.index, &*received.view())?;
+    let (cluster, view) = (received.cluster(), received.view());
+    let restored = RestoredSnapshot::read(cluster, last.index, &*view)?;
+    let members = machine::received_meta(&received)?.last_membership;
+    let missing_plan = missing_plan(&*view, cluster, &members)?;
+    drop(view);
 
     // Write the log first. If this is interrupted, the node does not start, because the state lacks
     // the purged entries.
     log.set_purge_floor(last.index).await?;
     log.purge(last).await?;
-    let membership = begin_log(driver, &log, last).await?;
+    let membership = begin_log(driver, &log, last, missing_plan).await?;
     state.adopt_cluster(log.identity().cluster);
     state.install(received).await?;
     // The old membership may have another node with this id. A new node that gets a snapshot with the
@@ -186,10 +193,10 @@ async fn restore_files(
 }
 
 impl RestoredSnapshot {
-    fn read(index: u64, view: &dyn StateView) -> Result<Self, ForkError> {
+    fn read(cluster: [u8; 16], index: u64, view: &dyn StateView) -> Result<Self, ForkError> {
         let meta = query::meta(view)?;
         Ok(Self {
-            cluster: query::membership_plan(view)?.ok_or(ForkError::NoPlan)?.cluster,
+            cluster,
             index,
             time: rfc3339(meta.time_us),
             sessions: meta.sessions,
@@ -198,18 +205,40 @@ impl RestoredSnapshot {
     }
 }
 
+/// Returns the first plan of the old cluster, if its data has none. Release ed451dc wrote no plan, but
+/// the new leader learns from it that the sessions belong to another cluster.
+fn missing_plan(
+    view: &dyn StateView,
+    cluster: [u8; 16],
+    membership: &StoredMembership,
+) -> Result<Option<MembershipPlan>, ForkError> {
+    if query::membership_plan(view)?.is_some() {
+        return Ok(None);
+    }
+    if cluster == [0; 16] || membership.log_id().is_none() {
+        return Err(ForkError::NoCluster);
+    }
+    Ok(Some(MembershipPlan::first(cluster, membership.nodes().map(|(node, _)| node))))
+}
+
 /// Gives the log the id of a new cluster, and appends a membership with only this node.
 async fn begin_log(
     driver: &Driver,
     log: &LogStore,
     last: LogPosition,
+    missing_plan: Option<MembershipPlan>,
 ) -> Result<state::Membership, ForkError> {
     let Identity { node, incarnation, .. } = log.identity();
     // The leader adds its addresses.
     let member = Member { incarnation, ..Member::default() };
-    let (entry, membership) =
-        only_member(LogPosition { index: last.index + 1, ..last }, node, member);
-    log.fork(driver.random(), entry).await?;
+    let after = |entries| LogPosition { index: last.index + entries, ..last };
+    let (entry, membership) = only_member(after(1), node, member);
+    let plan = missing_plan.map(|plan| {
+        let operations = vec![Operation::SetMembershipPlan(plan)];
+        let content = Entry { time_us: 0, seed: driver.random(), operations }.encode().into();
+        LogEntry { position: after(2), kind: EntryKind::Normal, content }
+    });
+    log.fork(driver.random(), [entry].into_iter().chain(plan).collect()).await?;
     Ok(membership)
 }
 

@@ -1,4 +1,4 @@
-//! Raises the feature levels of the cluster after an upgrade of all nodes (docs/production.md).
+//! Raises the feature levels of the cluster after an upgrade of all nodes (docs/compatibility.md).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl LevelUpgrader {
             return Ok(());
         }
         let members = self.node.consensus.members();
-        let supported = match self.ask(&members, own).await {
+        let supported = match ask(&self.node, &self.announced, &members).await {
             Ok(supported) => supported,
             Err(reason) => {
                 tracing::debug!(reason, "levels are not raised: a node does not answer");
@@ -70,28 +70,50 @@ impl LevelUpgrader {
         }
         Ok(())
     }
+}
 
-    /// Returns the levels that each member supports. Fails if one does not answer.
-    async fn ask(
-        &self,
-        members: &BTreeMap<NodeId, Member>,
-        own: FeatureLevels,
-    ) -> Result<Vec<FeatureLevels>, String> {
-        let NodeContext { driver, local_node, transport, .. } = &self.node;
-        let answers = members.iter().map(async |(node, member)| {
-            if *node == self.node.id() {
-                return Ok(own);
-            }
-            // The membership gets new addresses only after the levels were raised.
-            let member = self.announced.newest(*node, member);
-            let answer = tokio::select! {
-                answer = ask_levels(local_node, &**transport, *node, &member) => answer,
-                () = driver.sleep(ANSWER_TIME_MAX) => Err("no answer in time".to_owned()),
-            };
-            answer.map_err(|error| format!("node {node}: {error}"))
-        });
-        join_all(answers).await.into_iter().collect()
+/// Checks that nodes support the levels of the cluster. One that does not would stop soon after it got
+/// a vote.
+///
+/// # Errors
+/// The reason, for the operator.
+pub(super) async fn check_supported(
+    node: &NodeContext,
+    announced: &AnnouncedAddresses,
+    members: &BTreeMap<NodeId, Member>,
+) -> Result<(), String> {
+    let current = query::levels(&*node.state.view()).map_err(|fault| fault.to_string())?;
+    let supported = ask(node, announced, members).await?;
+    let is_older =
+        |levels: &FeatureLevels| levels.core < current.core || levels.engine < current.engine;
+    match members.keys().zip(supported).find(|(_, levels)| is_older(levels)) {
+        Some((id, _)) => {
+            Err(format!("node {id} has an older release than the cluster: upgrade it"))
+        }
+        None => Ok(()),
     }
+}
+
+/// Returns the levels that each member supports. Fails if one does not answer.
+async fn ask(
+    node: &NodeContext,
+    announced: &AnnouncedAddresses,
+    members: &BTreeMap<NodeId, Member>,
+) -> Result<Vec<FeatureLevels>, String> {
+    let NodeContext { driver, local_node, transport, .. } = node;
+    let answers = members.iter().map(async |(id, member)| {
+        if *id == node.id() {
+            return Ok(query::supported_levels(&*node.modules));
+        }
+        // The membership may not have the newest addresses yet.
+        let member = announced.newest(*id, member);
+        let answer = tokio::select! {
+            answer = ask_levels(local_node, &**transport, *id, &member) => answer,
+            () = driver.sleep(ANSWER_TIME_MAX) => Err("no answer in time".to_owned()),
+        };
+        answer.map_err(|error| format!("node {id}: {error}"))
+    });
+    join_all(answers).await.into_iter().collect()
 }
 
 /// Returns the levels that all `supported` levels include, if they are higher than `current`.

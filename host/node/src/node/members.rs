@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::entry::Operation;
-use quorate_core::query;
-use quorate_core::records::{MembershipPlan, PlannedMember};
+use quorate_core::records::MembershipPlan;
 use quorate_core::result::OperationResult;
 use quorate_core::state::Fault;
+use quorate_core::{levels, query};
 use quorate_raft::ProposeError;
 use quorate_raft::membership::{Membership, MembershipChange};
 use quorate_raft::network::announced::AnnouncedAddresses;
@@ -62,9 +62,7 @@ impl Members {
         };
         tracing::info!(?step, "changing the members of the cluster");
         let taken = match step {
-            Step::ChangeMembership(change) => {
-                self.node.consensus.change_membership(&membership, change).await
-            }
+            Step::ChangeMembership(change) => self.change(&membership, change).await,
             Step::ChangePlan(plan) => match self.propose(plan).await {
                 Ok(_) => Ok(()),
                 Err(error) => Err(error.to_string()),
@@ -75,6 +73,20 @@ impl Members {
             tracing::warn!(reason, "the members were not changed; this will be tried again");
         }
         Ok(())
+    }
+
+    async fn change(
+        &self,
+        membership: &Membership,
+        change: MembershipChange,
+    ) -> Result<(), String> {
+        if let MembershipChange::SetVoters(voters) = &change {
+            let mut new_voters = membership.members.clone();
+            new_voters
+                .retain(|node, _| voters.contains(node) && !membership.voters.contains(*node));
+            super::levels::check_supported(&self.node, &self.announced, &new_voters).await?;
+        }
+        self.node.consensus.change_membership(membership, change).await
     }
 
     fn next_step(&self) -> Result<Option<(Membership, Step)>, Fault> {
@@ -89,9 +101,10 @@ impl Members {
         }
         let view = self.node.state.view();
         let Some(plan) = query::membership_plan(&*view)? else {
-            // Older releases do not know the plan.
-            let knows_plan = query::levels(&*view)?.core >= 2;
-            let step = knows_plan.then(|| Step::ChangePlan(self.first_plan(&membership)));
+            // The gateway first raises the level.
+            let knows_plan = query::levels(&*view)?.core >= levels::COMMON;
+            let (cluster, nodes) = (self.node.local_node.cluster(), membership.members.keys());
+            let step = knows_plan.then(|| Step::ChangePlan(MembershipPlan::first(cluster, nodes)));
             return Ok(step.map(|step| (membership, step)));
         };
         // The gateway first ends the sessions of a restored cluster, and replaces its plan.
@@ -109,17 +122,6 @@ impl Members {
             (*node, newest)
         });
         newest.filter(|(node, newest)| membership.members.get(node) != Some(newest)).collect()
-    }
-
-    /// Returns the plan of a cluster that nobody has changed yet.
-    fn first_plan(&self, membership: &Membership) -> MembershipPlan {
-        let nodes = membership.members.keys();
-        MembershipPlan {
-            version: 1,
-            cluster: self.node.local_node.cluster(),
-            next_node: nodes.clone().max().map_or(1, |last| last + 1),
-            members: nodes.map(|node| (*node, PlannedMember::FOUNDER)).collect(),
-        }
     }
 
     pub(super) fn seen<'a>(

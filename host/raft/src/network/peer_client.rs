@@ -528,7 +528,7 @@ pub async fn ask_digest(
 /// Asks a member for the highest feature levels that it supports.
 ///
 /// # Errors
-/// If there is no valid answer. Older releases do not know this call.
+/// If there is no valid answer.
 pub async fn ask_levels(
     local_node: &LocalNode,
     transport: &dyn Transport,

@@ -70,6 +70,27 @@ fn text(answer: &[u8]) -> &str {
 }
 
 #[tokio::test]
+async fn connections_have_the_bytes_of_release_386b63d() {
+    let server = Server::start("127.0.0.1:0");
+    let exchanges: [(&[u8], &[u8]); 2] = [
+        // A sign of life, a call, and a call that is refused.
+        (
+            b"QRTPEER\x01\x01\0\0\0\0\x02\x01\0\0\0\0a\x02\0\0\0\0no",
+            b"\x01\0\0\0\0a\x09\0\0\0\x01not today",
+        ),
+        // A stream with one item.
+        (b"QRTPEER\x01\x02\x01\0\0\0\0a\x01\0\0\0\0b", b"\0\0\0\0\0\x01\0\0\0\0b"),
+    ];
+    for (sent, expected) in exchanges {
+        let mut socket = TcpStream::connect(&server.address).await.unwrap();
+        socket.write_all(sent).await.unwrap();
+        let mut answer = vec![0; expected.len()];
+        socket.read_exact(&mut answer).await.unwrap();
+        assert_eq!(answer, expected);
+    }
+}
+
+#[tokio::test]
 async fn calls_share_a_connection_and_outlive_a_restart_of_the_peer() {
     let transport = TcpTransport::new(Driver::node().unwrap(), None);
     let server = Server::start("127.0.0.1:0");

@@ -214,7 +214,8 @@ impl SnapshotReceiver {
         if let Some(refused) = refused {
             return Err(refusal(refused));
         }
-        Ok(ReceivedSnapshot { base: Arc::new(built?), position: from.position, file: new_file })
+        let (cluster, position) = (from.cluster, from.position);
+        Ok(ReceivedSnapshot { base: Arc::new(built?), cluster, position, file: new_file })
     }
 }
 
@@ -231,11 +232,17 @@ fn refusal(error: SnapshotDecodeError) -> ReceiveError {
 #[derive(Debug)]
 pub struct ReceivedSnapshot {
     base: Arc<StateFileView>,
+    cluster: [u8; 16],
     position: LogPosition,
     file: TemporaryFile,
 }
 
 impl ReceivedSnapshot {
+    /// Id of the cluster that wrote the snapshot.
+    pub fn cluster(&self) -> [u8; 16] {
+        self.cluster
+    }
+
     /// Position of the last entry that the snapshot contains.
     pub fn position(&self) -> LogPosition {
         self.position

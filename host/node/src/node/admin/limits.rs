@@ -87,7 +87,7 @@ impl RaftGroup {
         let operation = Operation::SetLimits(limits.clone());
         let applied = self.consensus().propose_operation(operation).await;
         let applied = applied.map_err(|error| match error {
-            ProposeError::NotLeader => self.consensus().not_leader().into(),
+            ProposeError::NotLeader | ProposeError::Level { .. } => self.consensus().not_leader().into(),
             ProposeError::Discarded | ProposeError::Stopped(_) => outcome_unknown(),
         })?;
         match applied.results.first() {

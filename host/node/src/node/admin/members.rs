@@ -253,7 +253,7 @@ impl Members {
                     HttpError::unavailable("outcome-unknown", message)
                         .hint("see `quorate cluster status`")
                 }
-                ProposeError::NotLeader | ProposeError::Stopped(_) => {
+                ProposeError::NotLeader | ProposeError::Level { .. } | ProposeError::Stopped(_) => {
                     self.node.consensus.not_leader().into()
                 }
             })?;

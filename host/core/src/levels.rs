@@ -1,0 +1,26 @@
+//! Core levels: the versions of replicated behaviour.
+//!
+//! The same log must give the same state in every release. So a release may add an operation, or apply
+//! one differently, only from a new level on. A cluster raises its level with a log entry, when all its
+//! members support the new one.
+//!
+//! | level | adds |
+//! |---|---|
+//! | 1 | the behaviour of release ed451dc; see [`FIRST`] |
+//! | 2 | membership plans, `RefuseGrowth`, and events that are repeated if the module fails |
+//! | 3 | commands with an idempotency key; one record for the responses of a session in an entry |
+
+/// Level of release ed451dc. It differs from the next level in these rules:
+///
+/// - The name of a timer is the key that the module chose, and its record has no first due time.
+/// - An event at which the module fails is not repeated.
+/// - Records and deleted requests count for nothing in the limits and in the budget of an entry.
+/// - A session can be created again after its client has used it.
+pub const FIRST: u32 = 1;
+
+/// Level that every node supports which can be in a cluster with this one. A new leader raises the
+/// level to this one before it serves clients, without asking the members.
+pub const COMMON: u32 = 3;
+
+/// Newest level that this release supports.
+pub const NEWEST: u32 = 3;
