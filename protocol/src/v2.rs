@@ -2,14 +2,16 @@
 //!
 //! All integers are big-endian. A payload is its length as `u32`, then its bytes. A text is its
 //! length as `u16`, then its UTF-8. An optional member is the byte 0, or the byte 1 and the member.
-//! Bytes after a message are an error.
+//! Bytes after a message are an error. An addition needs a new [`Revision`].
 
 mod client;
 mod outcome;
+mod revision;
 mod server;
 
 pub use client::{ClientMessage, Consistency, KeyLifetime, ReceivedRequest, SessionClaim};
 pub use outcome::Outcome;
+pub use revision::Revision;
 pub use server::{RejectReason, ServerMessage, SessionCloseReason};
 
 use crate::{

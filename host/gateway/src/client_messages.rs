@@ -7,7 +7,7 @@ use quorate_core::records::{CLIENT_CAPABILITY, RESERVED_CAPABILITIES};
 use quorate_core::state::{Fault, StateView};
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::{
-    ClientMessage, Consistency, Outcome, ReceivedRequest, RejectReason, ServerMessage,
+    ClientMessage, Consistency, Outcome, ReceivedRequest, RejectReason, Revision, ServerMessage,
     SessionCloseReason,
 };
 use quorate_protocol::{
@@ -20,13 +20,13 @@ use super::client_socket::{Caller, ConnectionId};
 use super::connections::SessionBinding;
 use super::queries::PendingQuery;
 use super::reads::PendingRead;
-use super::replies::OVERLOADED;
+use super::replies::{DISK_FULL, OVERLOADED};
 use super::topology::Topology;
 use super::wire::{self, Correlation, Request};
 use super::{Gateway, Role};
 
 /// A larger command is refused while the disks are nearly full. Commands that free space are small.
-pub(super) const SMALL_COMMAND_BYTES: usize = 16 << 10;
+const SMALL_COMMAND_BYTES: usize = 16 << 10;
 
 impl Gateway {
     pub(super) fn handle_message(&mut self, id: ConnectionId, frame: &Bytes) {
@@ -87,13 +87,22 @@ impl Gateway {
             ClientMessage::Query { correlation, consistency, payload } => {
                 self.query(id, Correlation::V2(correlation), consistency, payload);
             }
-            ClientMessage::TopologyRequest { nonce } => {
-                let Topology { leader, members } = self.topology();
-                self.send(id, ServerMessage::Topology { nonce, leader, members });
-            }
+            ClientMessage::TopologyRequest { nonce } => self.answer_topology(id, nonce),
             ClientMessage::KeyedCommand { .. } => self.keyed_command(id, message),
             ClientMessage::ActFor { client } => self.act_for(id, client),
         }
+    }
+
+    /// Answers a request for the topology, with which the client may also announce its revision.
+    fn answer_topology(&mut self, id: ConnectionId, mut nonce: Nonce) {
+        if let Some(revision) = Revision::of_client(nonce)
+            && let Some(connection) = self.connections.get_mut(id)
+        {
+            connection.revision = revision;
+            nonce = Revision::NEWEST.answer();
+        }
+        let Topology { leader, members } = self.topology();
+        self.send(id, ServerMessage::Topology { nonce, leader, members });
     }
 
     pub(super) fn disconnected(&mut self, id: ConnectionId) {
@@ -371,6 +380,11 @@ impl Gateway {
         self.binding(id)
     }
 
+    /// Returns true if the disks have no room for a command of this size.
+    pub(super) fn lacks_space_for(&self, bytes: usize) -> bool {
+        self.deps.reserve.is_full() || (self.lacks_space && bytes > SMALL_COMMAND_BYTES)
+    }
+
     fn push_command(
         &mut self,
         id: ConnectionId,
@@ -378,12 +392,11 @@ impl Gateway {
         bytes: usize,
         operation: Operation,
     ) {
-        let lacks_space =
-            self.deps.reserve.is_full() || (self.lacks_space && bytes > SMALL_COMMAND_BYTES);
-        if lacks_space {
+        if self.lacks_space_for(bytes) {
             self.connections.refuse_from(id, request);
+            return self.respond(id, request, None, DISK_FULL);
         }
-        if lacks_space || !self.connections.admit_command(id, request, bytes) {
+        if !self.connections.admit_command(id, request, bytes) {
             return self.respond(id, request, None, OVERLOADED);
         }
         let arrived_at = self.deps.driver.now();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_protocol::v2::Revision;
 use quorate_protocol::{Generation, Nonce, RequestId, SessionId, Version, limits};
 use quorate_runtime::drive::Instant;
 
@@ -138,6 +139,8 @@ pub(super) struct Connection {
     pub(super) heard_at: Instant,
     /// `None` until the first message arrives.
     pub(super) version: Option<Version>,
+    /// The additions to version 2 that the client knows.
+    pub(super) revision: Revision,
     pub(super) binding: Option<SessionBinding>,
     /// Nonce of the newest request for a session, until the client has the answer.
     pub(super) opening: Option<Nonce>,
@@ -166,6 +169,7 @@ impl Connection {
             acts_for: None,
             heard_at: now,
             version: None,
+            revision: Revision::FIRST,
             binding: None,
             opening: None,
             is_closing: false,

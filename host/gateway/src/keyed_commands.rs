@@ -8,10 +8,10 @@ use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::{ClientMessage, Outcome, SessionCloseReason};
 
 use super::batcher::{QueuedOperation, Requester};
-use super::client_messages::{SMALL_COMMAND_BYTES, check_claim, key_of_client, too_large};
+use super::client_messages::{check_claim, key_of_client, too_large};
 use super::client_socket::{Caller, ConnectionId};
 use super::entry_results::command_outcome;
-use super::replies::OVERLOADED;
+use super::replies::{DISK_FULL, OVERLOADED};
 use super::{Gateway, Role};
 
 impl Gateway {
@@ -38,7 +38,7 @@ impl Gateway {
     pub(super) fn keyed_command(&mut self, id: ConnectionId, message: ClientMessage) {
         let ClientMessage::KeyedCommand { correlation, .. } = message else { return };
         if let Err(outcome) = self.queue_keyed_command(id, message) {
-            self.deps.respond_to_keyed_command(id, correlation, 0, outcome);
+            self.respond_to_keyed_command(id, correlation, 0, outcome);
         }
     }
 
@@ -84,9 +84,10 @@ impl Gateway {
                 }
             }
         }
-        let lacks_space =
-            self.deps.reserve.is_full() || (self.lacks_space && bytes > SMALL_COMMAND_BYTES);
-        if lacks_space || !self.connections.admit_query(id, bytes) {
+        if self.lacks_space_for(bytes) {
+            return Err(DISK_FULL);
+        }
+        if !self.connections.admit_query(id, bytes) {
             return Err(OVERLOADED);
         }
         let header = KeyedCommandHeader {
@@ -113,7 +114,7 @@ impl Gateway {
         self.connections.query_done(id, bytes);
         let (index, outcome) = command_outcome(result);
         let index = index.map_or(0, |index| index.get());
-        self.deps.respond_to_keyed_command(id, correlation, index, outcome);
+        self.respond_to_keyed_command(id, correlation, index, outcome);
     }
 
     /// Answers a command that was not applied here. With `may_take_effect`, another leader may still
@@ -133,6 +134,6 @@ impl Gateway {
         } else {
             Outcome::NotLeader { leader: self.other_leader() }
         };
-        self.deps.respond_to_keyed_command(id, correlation, 0, outcome);
+        self.respond_to_keyed_command(id, correlation, 0, outcome);
     }
 }

@@ -1,6 +1,8 @@
 //! Messages to clients. Everything that the gateway sends to a client goes through this file.
 
-use quorate_protocol::v2::{Member, Outcome, RejectReason, ServerMessage, SessionCloseReason};
+use quorate_protocol::v2::{
+    Member, Outcome, RejectReason, Revision, ServerMessage, SessionCloseReason,
+};
 use quorate_protocol::{LogIndex, NodeId, Nonce, RequestId, SessionId, Version};
 use quorate_runtime::metrics::{Reason, RequestOutcome, Slug};
 
@@ -11,6 +13,8 @@ use super::{Gateway, GatewayDeps, Role};
 
 /// Outcome of a command or query that this node has no room for.
 pub(super) const OVERLOADED: Outcome = Outcome::Overloaded { retry_after_ms: 100 };
+/// Outcome of a command that the disks have no room for.
+pub(super) const DISK_FULL: Outcome = Outcome::DiskFull { retry_after_ms: 100 };
 
 impl Gateway {
     /// Sends a message in the protocol version of its client.
@@ -33,8 +37,27 @@ impl Gateway {
         commit_index: Option<LogIndex>,
         outcome: Outcome,
     ) {
-        self.deps.count_request("command", wire::outcome_slug(&outcome));
+        let outcome = self.outcome_to_send(id, outcome);
         self.send(id, ServerMessage::CommandResponse { request, commit_index, outcome });
+    }
+
+    /// Responds to a command with an idempotency key. `index` is the log entry that executed it, or 0.
+    pub(super) fn respond_to_keyed_command(
+        &self,
+        id: ConnectionId,
+        correlation: u64,
+        index: u64,
+        outcome: Outcome,
+    ) {
+        let (applied_index, outcome) = (index.into(), self.outcome_to_send(id, outcome));
+        self.send(id, ServerMessage::QueryResponse { correlation, applied_index, outcome });
+    }
+
+    /// Counts the outcome of a command, and returns it in a form that its client knows.
+    fn outcome_to_send(&self, id: ConnectionId, outcome: Outcome) -> Outcome {
+        self.deps.count_request("command", wire::outcome_slug(&outcome));
+        let revision = self.connections.get(id).map(|connection| connection.revision);
+        revision.unwrap_or(Revision::FIRST).known_outcome(outcome)
     }
 
     /// Rejects a request for a session. The connection stays open.
@@ -133,21 +156,6 @@ impl GatewayDeps {
         };
         self.count_request("query", slug);
         if let Some(frame) = wire::encode_query_response(correlation, applied_index, outcome) {
-            self.client_socket.send(id, frame.into());
-        }
-    }
-
-    /// Responds to a command with an idempotency key. `index` is the log entry that executed it, or 0.
-    pub(super) fn respond_to_keyed_command(
-        &self,
-        id: ConnectionId,
-        correlation: u64,
-        index: u64,
-        outcome: Outcome,
-    ) {
-        self.count_request("command", wire::outcome_slug(&outcome));
-        let correlation = Correlation::V2(correlation);
-        if let Some(frame) = wire::encode_query_response(correlation, index, outcome) {
             self.client_socket.send(id, frame.into());
         }
     }

@@ -176,7 +176,7 @@ pub(super) fn outcome_slug(outcome: &Outcome) -> &'static str {
         Outcome::Conflict => "conflict",
         Outcome::Evicted => "evicted",
         Outcome::OutOfOrder { .. } => "out-of-order",
-        Outcome::Overloaded { .. } => "overloaded",
+        Outcome::Overloaded { .. } | Outcome::DiskFull { .. } => "overloaded",
         Outcome::Migrating => "migrating",
         Outcome::NotLeader { .. } => "not-leader",
         Outcome::Fenced => "fenced",

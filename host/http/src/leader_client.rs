@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_client::{NodeConnection, Transport as _};
 use quorate_core::module::ModuleHash;
-use quorate_protocol::v2::{ClientMessage, Outcome, ServerMessage};
+use quorate_protocol::v2::{ClientMessage, Outcome, Revision, ServerMessage};
 use quorate_runtime::drive::{Driver, Instant};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout_at;
@@ -151,6 +151,9 @@ impl LeaderClient {
         match answer.outcome {
             Outcome::NotLeader { .. } => retry("the leader changes", 0),
             Outcome::Overloaded { retry_after_ms } => retry("the cluster is busy", retry_after_ms),
+            Outcome::DiskFull { retry_after_ms } => {
+                retry("the disks are nearly full", retry_after_ms)
+            }
             Outcome::Migrating => retry("a migration is changing the data", 100),
             Outcome::NoModule => retry("the cluster has no module yet", 100),
             Outcome::Unknown => Err(FailedAttempt::lost("the leader changed during the command")),
@@ -178,6 +181,9 @@ impl LeaderClient {
                 return Err(FailedAttempt::not_sent("cannot connect to the leader"));
             }
         };
+        let announcement = Revision::NEWEST.announcement().encode();
+        let sent = connection.outgoing.send(announcement.map_err(FailedAttempt::not_sent)?).await;
+        sent.map_err(|_| FailedAttempt::not_sent("the connection to the leader has ended"))?;
         let connection = Connection::start(connection, &self.cluster.driver);
         self.connections().insert(key, Arc::clone(&connection));
         Ok(connection)

@@ -190,7 +190,10 @@ impl ClientMessage {
                 session: SessionId(r.array()?),
                 secret: SessionSecret(r.array()?),
                 nonce: r.nonce()?,
-                received: {
+                // Clients of release ed451dc end the message before this field.
+                received: if r.rest().is_empty() {
+                    None
+                } else {
                     let received =
                         ReceivedRequest { request: read_request(r)?, created_at: r.i64()? };
                     Some(received).filter(|received| received.request.0 != 0)

@@ -78,6 +78,12 @@ pub enum Outcome {
     NoSession,
     /// The client has no right to send commands, or to send queries. Kind 15.
     Forbidden,
+    /// The disks of the cluster have no room for this command. Retryable after a pause, kind 16.
+    /// Clients before [`Revision`](super::Revision) 2 get [`Overloaded`](Self::Overloaded).
+    DiskFull {
+        /// Suggested pause in milliseconds; 0 if the client should choose.
+        retry_after_ms: u32,
+    },
 }
 
 impl Outcome {
@@ -102,6 +108,7 @@ impl Outcome {
             self,
             Self::OutOfOrder { .. }
                 | Self::Overloaded { .. }
+                | Self::DiskFull { .. }
                 | Self::Migrating
                 | Self::NotLeader { .. }
                 | Self::Fenced
@@ -128,6 +135,7 @@ impl Outcome {
             13 => Self::Unknown,
             14 => Self::NoSession,
             15 => Self::Forbidden,
+            16 => Self::DiskFull { retry_after_ms: r.u32()? },
             value => {
                 return Err(DecodeError::UnknownValue { field: "outcome", value });
             }
@@ -144,7 +152,9 @@ impl Outcome {
             }
             Self::Trapped { code } => w.u8(*code),
             Self::OutOfOrder { expected } => w.u64(expected.0),
-            Self::Overloaded { retry_after_ms } => w.u32(*retry_after_ms),
+            Self::Overloaded { retry_after_ms } | Self::DiskFull { retry_after_ms } => {
+                w.u32(*retry_after_ms)
+            }
             Self::NotLeader { leader } => write_leader(w, leader.as_ref())?,
             Self::TooLarge { bytes_max } => w.u32(*bytes_max),
             Self::Conflict
@@ -178,6 +188,7 @@ impl Outcome {
             Self::Unknown => 13,
             Self::NoSession => 14,
             Self::Forbidden => 15,
+            Self::DiskFull { .. } => 16,
         }
     }
 }

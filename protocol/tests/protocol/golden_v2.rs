@@ -332,8 +332,8 @@ fn invalid_version_2_frames_are_refused() {
         Err(DecodeError::UnknownValue { field: "presence of a leader", value: 2 })
     );
     assert_eq!(
-        server(6, &[[0; 16].as_slice(), &[16]].concat()),
-        Err(DecodeError::UnknownValue { field: "outcome", value: 16 })
+        server(6, &[[0; 17].as_slice(), &[16]].concat()),
+        Err(DecodeError::UnknownValue { field: "outcome", value: 17 })
     );
     assert_eq!(
         server(9, &[[1; 16].as_slice(), b"\x01\x01"].concat()),

@@ -35,7 +35,9 @@ pub(crate) fn check_decoding<M: Debug + PartialEq>(
     decode: impl Fn(&[u8]) -> Result<M, DecodeError>,
 ) {
     assert_eq!(decode(frame).as_ref(), Ok(message), "{name}");
-    for length in 0..frame.len() {
+    // A `ContinueSession` of release ed451dc ends before the last field.
+    let short_form = frame.starts_with(b"zraft\x02\x02").then_some(63);
+    for length in (0..frame.len()).filter(|length| Some(*length) != short_form) {
         let cut = decode(&frame[..length]);
         assert!(cut.is_err(), "{length} of {} bytes of {name} decode as {cut:?}", frame.len());
     }

@@ -14,7 +14,7 @@ use memory::{
     wait_until,
 };
 use openraft::raft::AppendEntriesRequest;
-use quorate_protocol::v2::Outcome;
+use quorate_protocol::v2::{Outcome, Revision, ServerMessage};
 use quorate_raft::encoding::{to_raft_entry, to_raft_vote};
 use quorate_raft::network::Caller;
 use quorate_raft::rpc::{self, Envelope, Kind};
@@ -301,6 +301,11 @@ async fn almost_full_disk_accepts_sessions_reads_and_deletions() {
     set_free_bytes(&disk, 0);
     wait_until("the disk is full", || reserve.is_full()).await;
     assert!(is_overloaded(&other.call(3, delete("a")).await));
+    // A client that announces its revision learns the cause.
+    other.send(Revision::NEWEST.announcement()).await;
+    let ServerMessage::Topology { nonce, .. } = other.next().await else { panic!("no topology") };
+    assert_eq!(Revision::of_node(nonce), Revision::NEWEST);
+    assert!(matches!(other.call(3, delete("a")).await, Outcome::DiskFull { .. }));
 
     disk.limit_bytes(None);
     wait_until("the reserve is created again", || disk.exists(RESERVE).unwrap()).await;

@@ -20,6 +20,7 @@ mod migrations;
 mod modules;
 mod queries;
 mod queue_limits;
+mod releases;
 mod requests;
 mod restored;
 mod scrubs;

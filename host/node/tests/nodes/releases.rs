@@ -1,0 +1,83 @@
+//! Nodes and clients of other releases.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quorate_core::entry::Operation;
+use quorate_core::query;
+use quorate_core::records::FeatureLevels;
+use quorate_node::config::JoinToken;
+use quorate_protocol::v2::{ClientMessage, ServerMessage};
+use quorate_raft::ProposeError;
+use quorate_storage::memory_disk::MemoryDisk;
+
+use crate::memory::{Cluster, ModuleFaults, NodeSetup, nonce, wait_until};
+
+#[tokio::test(start_paused = true)]
+async fn operation_above_the_level_of_the_cluster_is_not_proposed() {
+    // A node that is alone of three has applied nothing, so it is at the first level.
+    let mut cluster = Cluster::new(|_, _| ());
+    cluster.start_node(1, MemoryDisk::new()).await;
+    let consensus = cluster.hosts[&1].group.consensus();
+    let refused = consensus.propose_operation(Operation::RefuseGrowth).await.unwrap_err();
+    assert_eq!(refused, ProposeError::Level { needed: 2, current: 1 });
+
+    let cluster = Cluster::start().await;
+    let consensus = cluster.hosts[&cluster.leader().await].group.consensus();
+    consensus.propose_operation(Operation::RefuseGrowth).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_node_of_an_older_release_gets_no_vote() {
+    let next = quorate_engine::LEVEL + 1;
+    let faults: [Arc<ModuleFaults>; 2] = Default::default();
+    faults.iter().for_each(|faults| faults.level_max.store(next, Ordering::Relaxed));
+    let [of_others, of_new] = faults.clone();
+    let mut cluster = Cluster::start_with(move |node, setup| {
+        setup.inject(if node == 4 { &of_new } else { &of_others });
+    })
+    .await;
+    wait_until("the level is raised", || {
+        let levels = query::levels(&*cluster.hosts[&1].group.state().view());
+        matches!(levels, Ok(FeatureLevels { engine, .. }) if engine == next)
+    })
+    .await;
+    // The new node answers and has the whole log, as an older release does before it applies the log.
+    let new = cluster.join(None).await;
+    cluster.wait_until_equal().await;
+    faults[1].level_max.store(0, Ordering::Relaxed);
+    let token = cluster.invite(None).await;
+    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
+    cluster.try_start_node(new + 1, MemoryDisk::new(), join).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let membership = cluster.hosts[&1].group.consensus().membership();
+    assert_eq!(membership.voters.newest(), [1, 2, 3].into());
+
+    faults[1].level_max.store(next, Ordering::Relaxed);
+    cluster.wait_for_members(&[1, 2, 3, 4, 5]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn client_of_ed451dc_continues_its_session() {
+    let cluster = Cluster::start().await;
+    let (_, credentials) = cluster.create_session().await;
+    let (session, secret) = (credentials.session, credentials.secret);
+    let message =
+        ClientMessage::ContinueSession { session, secret, nonce: nonce(7), received: None };
+    let mut frame = message.encode().unwrap();
+    frame.truncate(frame.len() - 16);
+    let mut client = cluster.connect().await;
+    client.send_frame(frame).await;
+    let answer = client.next().await;
+    assert!(matches!(answer, ServerMessage::SessionContinued { .. }), "{answer:?}");
+}
+
+#[test]
+fn join_token_of_386b63d_has_the_same_key() {
+    let token: JoinToken = "4-000102030405060708090a0b0c0d0e0f@10.0.0.1:7401".parse().unwrap();
+    assert_eq!(
+        blake3::Hash::from(token.key()).to_hex().as_str(),
+        "a6a492965517a830cb75fdb713465aa465f2f098233896fea44c1d98268bf9e3"
+    );
+}
