@@ -51,8 +51,9 @@ impl ClientSocket for ZmtpClientSocket {
             raise(counter, count);
         }
         for refusal in ConnectionRefusal::ALL {
-            let refused = counters.refused(refusal);
-            raise_for(&metrics.client_connections_refused, refusal.label(), refused);
+            let label = Reason { reason: Slug(refusal.label()) };
+            let refused = metrics.client_connections_refused.get_or_create(&label);
+            raise(&refused, counters.refused(refusal));
         }
         for (reason, closed) in counters.disconnected_by_reason() {
             raise_for(&metrics.client_connections_closed, reason, closed);

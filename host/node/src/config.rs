@@ -184,7 +184,8 @@ pub struct Genesis {
     pub requests_in_flight_per_session: u32,
     /// Fuel for one command. 1 000 000 to 1 000 000 000 000.
     pub fuel_per_command: u64,
-    /// Memory of one module instance. 1 MiB to 1 GiB, in whole pages of 64 KiB.
+    /// Memory of one module instance. 1 MiB to 4 GiB, in whole pages of 64 KiB. More than 1 GiB has
+    /// no effect.
     pub memory_max: Size,
     /// Longest payload of a command. 1 KiB to 1 MiB.
     pub command_max: Size,

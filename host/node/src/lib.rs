@@ -1,6 +1,7 @@
 //! The Quorate node: its configuration, its start and stop, the HTTP API for operators, and the
 //! upload, dry run and activation of modules.
 
+pub mod compat;
 pub mod config;
 pub mod error_chain;
 pub mod identity;

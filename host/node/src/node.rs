@@ -504,7 +504,7 @@ fn limits(config: &Config) -> Limits {
     Limits {
         module: ModuleLimits {
             fuel_per_command: table.fuel_per_command,
-            memory_bytes_max: table.memory_max.get(),
+            memory_bytes_max: crate::compat::usable_memory(table.memory_max.get()),
             ..ModuleLimits::default()
         },
         session_timeout_ms: ms(table.session_timeout),

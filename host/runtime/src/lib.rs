@@ -3,5 +3,6 @@
 //!
 //! A simulation replaces the clock and runs the tasks of a whole cluster on one thread.
 
+mod compat;
 pub mod drive;
 pub mod metrics;

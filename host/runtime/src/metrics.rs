@@ -17,6 +17,8 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
+use crate::compat;
+
 /// Media type of [`Metrics::encode`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
@@ -168,7 +170,9 @@ macro_rules! metrics {
                 let mut registry = Registry::with_prefix("quorate");
                 $(let $field: $type = $make; registry.register($name, $help, $field.clone());)*
                 registry.register("build", "The binary", Info::new(build_info()));
-                Self { registry: Arc::new(registry), $($field,)* }
+                let metrics = Self { registry: Arc::default(), $($field,)* };
+                compat::register(&metrics, &mut registry);
+                Self { registry: Arc::new(registry), ..metrics }
             }
         }
     };
@@ -403,6 +407,7 @@ mod tests {
         };
         let mut known: BTreeSet<String> = NAMES.iter().map(|name| (*name).to_owned()).collect();
         known.insert("build_info".to_owned());
+        known.extend(compat::OLD_NAMES.map(str::to_owned));
         assert_eq!(documented.iter().map(bare).collect::<BTreeSet<_>>(), known);
     }
 

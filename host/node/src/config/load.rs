@@ -10,12 +10,13 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize as _;
-use toml::de::{DeTable, DeValue};
-use toml::{Table, Value};
+use toml::de::{DeTable, DeValue, Deserializer};
+use toml::{Spanned, Table, Value};
 
 use super::diagnose::excerpt;
 use super::validate::violations;
 use super::{Config, Error, Problem};
+use crate::compat::CONFIG_KEYS;
 
 /// Longest configuration file that is read, in bytes.
 const FILE_BYTES_MAX: u64 = 256 << 10;
@@ -126,6 +127,15 @@ pub fn environment(
             origin: Origin::Variable(name.to_owned()),
         });
     }
+    for (table, old, new) in CONFIG_KEYS {
+        let (old, new) = (format!("{table}.{old}"), format!("{table}.{new}"));
+        // If both names are set, the old one stays, and is refused.
+        if overrides.iter().all(|change| change.key != new)
+            && let Some(change) = overrides.iter_mut().find(|change| change.key == old)
+        {
+            change.key = new;
+        }
+    }
     overrides.sort_by(|a, b| a.key.cmp(&b.key));
     Ok(overrides)
 }
@@ -217,9 +227,26 @@ fn parse(path: &Path, text: &str) -> Result<Table, Error> {
         let place = place.or_else(|| Some(format!("--> {}", path.display())));
         Problem { message, place, hint: None }.into()
     };
+    let document = parse_document(text).map_err(refused)?;
     // `Config` is only parsed for its errors, which know their line if they come from the text.
-    toml::from_str::<Config>(text).map_err(refused)?;
-    toml::from_str(text).map_err(refused)
+    Config::deserialize(Deserializer::from(document.clone())).map_err(refused)?;
+    Table::deserialize(Deserializer::from(document)).map_err(refused)
+}
+
+/// Parses TOML, and gives renamed keys their current names. If a table has both names, the old one
+/// stays, and is refused later.
+fn parse_document(text: &str) -> Result<Spanned<DeTable<'_>>, toml::de::Error> {
+    let mut document = DeTable::parse(text)?;
+    for (table, old, new) in CONFIG_KEYS {
+        if let Some(DeValue::Table(table)) =
+            document.get_mut().get_mut(*table).map(Spanned::get_mut)
+            && !table.contains_key(*new)
+            && let Some((name, value)) = table.remove_entry(*old)
+        {
+            table.insert(Spanned::new(name.span(), (*new).into()), value);
+        }
+    }
+    Ok(document)
 }
 
 /// Checks one override and adds it to the table.
@@ -294,7 +321,7 @@ fn place(
 
 /// Finds the value of `key` in `text`, or the name if the value is a table.
 fn span(text: &str, key: &str) -> Option<Range<usize>> {
-    let table = DeTable::parse(text).ok()?;
+    let table = parse_document(text).ok()?;
     let mut table = table.get_ref();
     let mut parts = key.split('.').peekable();
     while let Some(part) = parts.next() {

@@ -50,7 +50,7 @@ pub(super) const INDEX: u64 = u64::MAX - 1;
 
 /// The result of a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct DryRunReport {
     pub hash: String,
     pub name: String,
@@ -111,7 +111,7 @@ pub struct MigrationReport {
 
 /// Compares the answers of the active (`was`) and the new module (`would`).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct ReplayReport {
     /// The first entry after the newest flush.
     #[serde(with = "text")]
@@ -150,8 +150,7 @@ pub struct ReplayReport {
     pub traps_would: u64,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct AnswerDifference {
     /// A command as INDEX:POSITION in the log, or a query as the module displays it.
     pub to: String,

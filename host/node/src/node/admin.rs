@@ -3,6 +3,10 @@
 //!
 //! Each file below serves one kind of resource: JSON types, handlers, and the mapping of errors to
 //! [`HttpError`].
+//!
+//! The CLI and the node may be of different releases. So a new field always has a default. A request
+//! leaves out fields that have their default, and a node refuses fields that it does not know. A
+//! reader of a response ignores unknown fields and values.
 
 mod access;
 mod error;
@@ -20,11 +24,11 @@ mod status;
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
+use axum::{Json, Router};
 
 use quorate_runtime::metrics::CONTENT_TYPE;
 
@@ -45,6 +49,7 @@ pub use snapshots::SnapshotInfo;
 pub(crate) use state::AdminState;
 pub use status::{ConsistencyCheckStatus, MemberInfo, ModuleStatus, Role, Status};
 
+use crate::compat;
 use crate::identity::seconds_left;
 pub use crate::text::{hex, unhex};
 
@@ -82,6 +87,9 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/snapshots", post(snapshots::begin))
         .route("/v1/snapshots/{id}", get(snapshots::show).delete(snapshots::end))
         .route("/v1/snapshots/{id}/{chunk}", get(snapshots::chunk))
+        .route(compat::VIEW_PATH, post(payloads::convert))
+        .route(compat::PLAN_PATH, post(plan))
+        .route(compat::SKIP_PATH, post(skip))
         .with_state(state)
         .merge(health)
         .merge(hashes)
@@ -98,6 +106,21 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
             let message = "the path does not accept this method";
             HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", message)
         })
+}
+
+async fn plan(
+    admin: State<Arc<AdminState>>,
+    params: request::Params<modules::DryRunParams>,
+    body: axum::body::Body,
+) -> Result<impl IntoResponse, HttpError> {
+    let Json(report) = modules::dry_run(admin, params, body).await?;
+    Ok(Json(compat::into_plan(report)))
+}
+
+/// Always refuses: a node that panics at an operation exits, so a node that answers waits for no skip.
+async fn skip() -> HttpError {
+    HttpError::conflict("not-poisoned", "this node has not stopped at an operation")
+        .hint("a node that panics exits; run `quorate repair skip --data-dir` on its host")
 }
 
 async fn metrics(State(admin): State<Arc<AdminState>>) -> impl IntoResponse {

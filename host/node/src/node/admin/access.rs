@@ -17,8 +17,8 @@ use crate::identity::CurveAccess;
 
 /// Target of the lines in the log, for `log.filter`.
 const AUDIT: &str = "audit";
-/// Changes nothing. It has the method POST only because it needs a body.
-const CONVERT_PATH: &str = "/v1/payloads/convert";
+/// These paths change nothing. They have the method POST only because they need a body.
+const CONVERT_PATHS: [&str; 2] = ["/v1/payloads/convert", crate::compat::VIEW_PATH];
 
 /// The sender of a request.
 #[derive(Debug, Clone)]
@@ -90,7 +90,8 @@ impl Operator {
 }
 
 fn is_change(request: &Request) -> bool {
-    !matches!(*request.method(), Method::GET | Method::HEAD) && request.uri().path() != CONVERT_PATH
+    !matches!(*request.method(), Method::GET | Method::HEAD)
+        && !CONVERT_PATHS.contains(&request.uri().path())
 }
 
 /// Refuses requests that the operator may not send. Logs each request that changes something.

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::request::JsonBody;
 use super::{AdminState, HttpError};
 use crate::node::raft_group::RaftGroup;
-use crate::text;
+use crate::{compat, text};
 
 /// The active limits.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub struct LimitsInfo {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct LimitInfo {
     pub name: String,
     pub value: u64,
@@ -80,6 +80,7 @@ impl RaftGroup {
         }
         let view = self.state().view();
         let mut limits = self.node.driver.blocking(move || query::limits(&*view)).await?;
+        limits.module.memory_bytes_max = compat::usable_memory(limits.module.memory_bytes_max);
         for (name, value) in &changes.set {
             limits.set(name, *value)?;
         }
@@ -87,7 +88,9 @@ impl RaftGroup {
         let operation = Operation::SetLimits(limits.clone());
         let applied = self.consensus().propose_operation(operation).await;
         let applied = applied.map_err(|error| match error {
-            ProposeError::NotLeader | ProposeError::Level { .. } => self.consensus().not_leader().into(),
+            ProposeError::NotLeader | ProposeError::Level { .. } => {
+                self.consensus().not_leader().into()
+            }
             ProposeError::Discarded | ProposeError::Stopped(_) => outcome_unknown(),
         })?;
         match applied.results.first() {

@@ -45,7 +45,7 @@ pub struct MemberStatus {
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct NewMember {
     /// The node that leaves when the new one can vote.
-    #[serde(with = "text::option")]
+    #[serde(with = "text::option", skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
 }
 

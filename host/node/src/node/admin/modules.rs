@@ -18,7 +18,7 @@ use quorate_engine::LogLevel;
 use serde::{Deserialize, Serialize};
 use tokio::sync::SemaphorePermit;
 
-use super::request::{JsonBody, Params, wait_time};
+use super::request::{JsonBody, Params, is_default, wait_time};
 use super::{AdminState, HttpError};
 use crate::modules::{
     ActivationOutcome, ActivationRequest, DryRunReport, Error, FailedActivation, Loader, LogLine,
@@ -38,7 +38,7 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(240);
 
 /// The modules of the cluster, as one node sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct ModuleOverview {
     /// The state has at least the entries up to here.
     #[serde(with = "text")]
@@ -73,7 +73,7 @@ pub struct ModuleMigration {
 
 /// An entry that activated a module.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct ModuleActivation {
     #[serde(with = "text")]
     pub index: u64,
@@ -143,21 +143,21 @@ pub struct UploadedModuleInfo {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct ActivationOptions {
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub mode: Mode,
     /// Hash of the module that must be active now, or nothing is done. If absent, any module may
     /// be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected: Option<String>,
     /// Accepts a majority of ready nodes instead of all.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub force: bool,
     /// With `force`: fails if nodes still compile the module when the time is over. The client can
     /// then wait for them with another request.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub wait_on: bool,
     /// Time for the nodes to get ready, at most 30 s.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub wait_ms: u64,
     /// The argument of `quorate_init` or `quorate_migrate`, in hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -36,6 +36,11 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     }
 }
 
+/// Returns true for an optional field that a request leaves out, because older nodes may not know it.
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 /// Converts the `wait-ms` of a request: how long the node may take to answer.
 pub(super) fn wait_time(milliseconds: u64) -> Duration {
     const WAIT_MAX: Duration = Duration::from_secs(30);

@@ -45,7 +45,7 @@ pub async fn serve(
         connections_max: CONNECTIONS_MAX,
         connections_per_address: 16,
         connection_time_max: Some(Duration::from_secs(300)),
-        slow_paths: &["/v1/modules/dry-run"],
+        slow_paths: &["/v1/modules/dry-run", crate::compat::PLAN_PATH],
         timeout: || {
             let message = "the request took too long";
             HttpError::new(StatusCode::REQUEST_TIMEOUT, "timeout", message).into_response()

@@ -25,7 +25,7 @@ pub(super) const APPLY_LAG_MAX: u64 = 1024;
 
 /// The node as it sees itself.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(remote = "Self", rename_all = "kebab-case")]
 pub struct Status {
     #[serde(with = "text")]
     pub node_id: u64,
@@ -89,6 +89,9 @@ pub enum Role {
     Learner,
     /// Has stopped, or is not part of a cluster yet.
     Stopped,
+    /// A role of a later release.
+    #[serde(other)]
+    Unknown,
 }
 
 impl fmt::Display for Role {
@@ -99,6 +102,7 @@ impl fmt::Display for Role {
             Self::Candidate => "candidate",
             Self::Learner => "learner",
             Self::Stopped => "stopped",
+            Self::Unknown => "unknown",
         })
     }
 }

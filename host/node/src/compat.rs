@@ -1,0 +1,159 @@
+//! Deprecated names of release ed451dc, in the configuration and in the JSON of the admin API.
+//!
+//! A type with a renamed field has `#[serde(remote = "Self")]`, so that serde derives plain functions.
+//! The traits are implemented here, on top of these functions.
+
+use quorate_engine::MEMORY_BYTES_CEILING;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
+use serde_json::{Map, Value, json};
+
+use crate::admin::{LimitInfo, ModuleActivation, ModuleOverview, Status};
+use crate::config::Size;
+use crate::modules::{AnswerDifference, DryRunReport, ReplayReport};
+
+/// Old name of `/v1/payloads/convert`.
+pub const VIEW_PATH: &str = "/v1/view";
+/// Old name of `/v1/modules/dry-run`.
+pub(crate) const PLAN_PATH: &str = "/v1/modules/plan";
+/// Path that skipped an operation on a running node.
+pub(crate) const SKIP_PATH: &str = "/v1/repair/skip";
+
+/// Renamed configuration keys: the table, the old name and the new name.
+pub(crate) const CONFIG_KEYS: &[(&str, &str, &str)] =
+    &[("raft", "checkpoint-interval", "consistency-check-interval")];
+
+/// Largest `genesis.memory-max` that a configuration may have. See [`usable_memory`].
+pub(crate) const MEMORY_MAX: Size = Size::gib(4);
+
+/// Lowers a `memory-max` of ed451dc to the memory that an instance can get.
+pub(crate) fn usable_memory(bytes: u64) -> u64 {
+    bytes.min(MEMORY_BYTES_CEILING)
+}
+
+/// Implements `Serialize`, so that each renamed field is written under both names.
+#[macro_export]
+#[doc(hidden)]
+macro_rules! write_old_names {
+    ($type:ty, $($new:literal was $old:literal),+) => {
+        impl serde::Serialize for $type {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                struct Current<'a>(&'a $type);
+                impl serde::Serialize for Current<'_> {
+                    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+                        <$type>::serialize(self.0, to)
+                    }
+                }
+                $crate::compat::serialize(Current(self), &[$(($new, $old)),+], serializer)
+            }
+        }
+    };
+}
+
+/// Also implements `Deserialize`, which accepts either name or both.
+macro_rules! old_names {
+    ($type:ty, $($new:literal was $old:literal),+) => {
+        write_old_names!($type, $($new was $old),+);
+
+        impl<'de> Deserialize<'de> for $type {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let mut fields = Map::deserialize(deserializer)?;
+                $(if let Some(value) = fields.remove($old) {
+                    fields.entry($new).or_insert(value);
+                })+
+                Self::deserialize(Value::Object(fields)).map_err(D::Error::custom)
+            }
+        }
+    };
+}
+
+old_names!(Status, "consistency-check" was "checkpoint");
+old_names!(LimitInfo, "min" was "least", "max" was "most");
+old_names!(ModuleOverview, "active" was "in-force");
+old_names!(ModuleActivation, "activation-kind" was "manner");
+old_names!(
+    DryRunReport,
+    "active" was "in-force", "active-version" was "in-force-version", "transition" was "way"
+);
+old_names!(ReplayReport, "diverged-at" was "unfaithful", "stopped-because" was "cut");
+
+/// Writes the fields of `current` in their order, and then the old names.
+#[doc(hidden)]
+pub fn serialize<S: Serializer>(
+    current: impl Serialize,
+    renamed: &[(&str, &str)],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Both<T> {
+        #[serde(flatten)]
+        current: T,
+        #[serde(flatten)]
+        old: Map<String, Value>,
+    }
+    let fields = serde_json::to_value(&current).map_err(ser::Error::custom)?;
+    let old = |(new, old): &(&str, &str)| Some(((*old).to_owned(), fields.get(new)?.clone()));
+    Both { current, old: renamed.iter().filter_map(old).collect() }.serialize(serializer)
+}
+
+/// Adds `index` and `position` to the difference of a command.
+impl Serialize for AnswerDifference {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = json!({ "to": self.to, "was": self.was, "would": self.would });
+        if let Some((index, position)) = place(self) {
+            fields["index"] = index.to_string().into();
+            fields["position"] = position.into();
+        }
+        fields.serialize(serializer)
+    }
+}
+
+/// Returns the place of a command in the log, or `None` for a query.
+fn place(difference: &AnswerDifference) -> Option<(u64, u32)> {
+    let (index, position) = difference.to.split_once(':')?;
+    Some((index.parse().ok()?, position.parse().ok()?))
+}
+
+/// Turns the report of a dry run into the response of [`PLAN_PATH`]. Its readers need a place in each
+/// difference, and see a failure only in the outcome of the migration.
+pub(crate) fn into_plan(mut report: DryRunReport) -> DryRunReport {
+    if let Some(replay) = &mut report.replay {
+        replay.differences.retain(|difference| place(difference).is_some());
+    }
+    if let Some(migration) = &mut report.migration {
+        if migration.outcome == "module-dry-run-unfinished" {
+            migration.outcome = "module-plan-unfinished".to_owned();
+        }
+        if let Some(error) = report.data_check.as_ref().and_then(|check| check.error.as_ref()) {
+            migration.outcome = "module-data-unreadable".to_owned();
+            migration.message = Some(format!("the new module cannot read the data: {error}"));
+        }
+    }
+    report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::modules::{DataCheckReport, MigrationReport};
+
+    #[test]
+    fn plan_shows_commands_with_their_place_and_unreadable_data_as_a_failure() {
+        let difference = |to: &str| AnswerDifference { to: to.to_owned(), ..Default::default() };
+        let differences = vec![difference("1003:4"), difference(r#"{"get":1}"#)];
+        let error = Some("no field".to_owned());
+        let report = DryRunReport {
+            migration: Some(MigrationReport { outcome: "success".into(), ..Default::default() }),
+            data_check: Some(DataCheckReport { error, ..Default::default() }),
+            replay: Some(ReplayReport { differing: 2, differences, ..Default::default() }),
+            ..Default::default()
+        };
+        let plan = json!(into_plan(report));
+        assert_eq!(plan["migration"]["outcome"], "module-data-unreadable");
+        assert_eq!(plan["replay"]["differing"], 2);
+        assert_eq!(
+            plan["replay"]["differences"],
+            json!([{ "to": "1003:4", "index": "1003", "position": 4, "was": "", "would": "" }])
+        );
+    }
+}
