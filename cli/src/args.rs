@@ -23,6 +23,7 @@ use crate::commands::completion::words_of_module;
 use crate::commands::console::ConsoleArgs;
 use crate::commands::dev::DevArgs;
 use crate::commands::generate::GenerateArgs;
+use crate::compat;
 
 /// Capability with which a worker tells the module how many jobs it runs at a time.
 pub(crate) const SLOTS_CAPABILITY: &str = "work-slots";
@@ -157,6 +158,11 @@ Examples:
   quorate stream watch key=a
   quorate stream --session @my.session -o json")]
     Stream(session::CallArgs),
+    /// Deprecated: use `quorate stream watch key=KEY`
+    #[command(hide = true)]
+    Watch(compat::WatchArgs),
+    #[command(skip)]
+    OldSkip(compat::OldSkipArgs),
     /// Run jobs of the module, until Ctrl-C or SIGTERM
     #[command(after_help = "\
 Without --exec, a job is printed and then counts as done. With --exec, CMD gets the payload on
@@ -524,7 +530,11 @@ impl Cli {
                 command = command.mut_arg(argument, |argument| argument.env(Resettable::Reset));
             }
         }
-        let matches = command.try_get_matches_from(words)?;
+        let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+        let matches = match command.try_get_matches_from(&words) {
+            Ok(matches) => matches,
+            Err(error) => return compat::parse_old_line(&words).ok_or(error),
+        };
         let mut cli = Self::from_arg_matches(&matches)?;
         cli.options.endpoints_given =
             matches.value_source("endpoints") != Some(ValueSource::DefaultValue);

@@ -97,6 +97,7 @@ slugs! {
     NotAllowed = "not-allowed",
     NotApplied = "not-applied",
     NodeStopped = "node-stopped",
+    NodeTooOld = "node-too-old",
     OutcomeUnknown = "outcome-unknown",
     RecoveryRefused = "recovery-refused",
     ScriptFailed = "script-failed",
@@ -225,8 +226,25 @@ impl From<config::Error> for Box<CliError> {
     }
 }
 
+/// Returns true if a node does not know the path, a field or a value of a request from this program.
+/// Released nodes say the last two only in the words of serde.
+pub(crate) fn is_too_old(error: &ErrorBody) -> bool {
+    match error.code.as_str() {
+        "not-found" | "method-not-allowed" => true,
+        "invalid-request" => {
+            ["unknown field `", "unknown variant `"].iter().any(|text| error.message.contains(text))
+        }
+        _ => false,
+    }
+}
+
 impl From<ErrorBody> for Box<CliError> {
     fn from(error: ErrorBody) -> Self {
+        if is_too_old(&error) {
+            let text = format!("the node is too old for this command: {}", error.message);
+            return CliError::new(Exit::REFUSED, Slug::NodeTooOld, text)
+                .hint("upgrade the nodes, or use the `quorate` of their release");
+        }
         let slug = match error.code.as_str() {
             "limit-invalid" | "limit-unknown" => Slug::LimitsRefused,
             "cannot-lead" | "majority-lost" | "node-unknown" | "too-many-nodes" => {

@@ -5,6 +5,7 @@
 mod args;
 mod arguments;
 mod commands;
+mod compat;
 mod confirm;
 mod credentials;
 mod error;
@@ -70,6 +71,8 @@ fn run(command: &Command, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
         Command::Query(args) => online(call::query(args, options), options),
         Command::Generate(args) => online(generate::run(args, options), options),
         Command::Stream(args) => online(stream::run(args, options), options),
+        Command::Watch(args) => online(compat::watch(args, options), options),
+        Command::OldSkip(args) => online(compat::skip(args, options), options),
         Command::Work(args) => online(work::run(args, options), options),
         Command::Session(command) => match command {
             SessionCommand::List(args) => online(commands::session::list(args, options), options),

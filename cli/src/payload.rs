@@ -8,12 +8,13 @@ use std::time::Duration;
 use quorate_node::admin::{
     ARGUMENT_BYTES_MAX, ConversionRequest, ConversionResponse, PayloadKind, hex, unhex,
 };
+use quorate_node::compat::VIEW_PATH;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use crate::args::PayloadArgs;
 use crate::arguments::begin_with_name;
-use crate::error::{CliError, Slug};
+use crate::error::{CliError, Slug, is_too_old};
 use crate::http::{self, NodeError, RequestError};
 use crate::input::{self, read_file, read_text};
 use crate::output::Exit;
@@ -169,7 +170,10 @@ impl PayloadConverter {
         let is_starting = AtomicBool::new(false);
         loop {
             let post = async |admin: &str, deadline| {
-                let answer = http::post(admin, "/v1/payloads/convert", request, deadline).await;
+                let mut answer = http::post(admin, "/v1/payloads/convert", request, deadline).await;
+                if matches!(&answer, Err(RequestError::Refused(_, error)) if is_too_old(error)) {
+                    answer = http::post(admin, VIEW_PATH, request, deadline).await;
+                }
                 match answer {
                     Err(RequestError::Refused(_, error)) if error.code == "no-module" => {
                         is_starting.store(true, Ordering::Relaxed);
@@ -195,7 +199,7 @@ impl PayloadConverter {
 
 fn conversion_error(error: RequestError) -> NodeError {
     NodeError::Final(match error {
-        RequestError::Refused(status, error) if status.is_client_error() => {
+        RequestError::Refused(status, error) if status.is_client_error() && !is_too_old(&error) => {
             CliError::input(error.message)
         }
         RequestError::Refused(_, error) if error.code == "no-json" => {

@@ -185,6 +185,9 @@ pub(crate) struct ModuleDeployArgs {
     /// Only try the migration and recent commands on a copy of the data; changes nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
+    /// Deprecated: like --dry-run, but different answers are not an error
+    #[arg(long, hide = true)]
+    pub(crate) plan: bool,
     /// Treatment of the active module and its data
     #[arg(long, value_enum, default_value_t = DeployMode::Auto)]
     pub(crate) mode: DeployMode,

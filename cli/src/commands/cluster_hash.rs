@@ -24,8 +24,8 @@ struct HashComparison {
 }
 
 #[derive(Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-struct NodeHash {
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub(crate) struct NodeHash {
     node_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     hash: Option<String>,

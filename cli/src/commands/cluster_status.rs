@@ -50,7 +50,10 @@ pub(crate) async fn run(options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
     let nodes = join_all(nodes).await;
     let mut leader = LeaderClient::new(options, Instant::now() + MEMBERS_TIMEOUT);
     let get = async |admin: String, deadline| http::get(&admin, "/v1/members", deadline).await;
-    let members = leader.request(UnconfirmedPolicy::Retry, get).await;
+    let members = match leader.request(UnconfirmedPolicy::Retry, get).await {
+        Err(error) if error.slug() == Slug::NodeTooOld => Ok(Vec::new()),
+        members => members,
+    };
     let report = ClusterReport::new(nodes, members.map_err(|error| error.message()));
     print_result(&report, ClusterReport::text, options)?;
     if report.healthy {

@@ -1,12 +1,13 @@
 //! `quorate explain`: prints the page of docs/errors about an error.
 
 use crate::args::ExplainArgs;
+use crate::compat;
 use crate::error::{CliError, Slug};
 use crate::output::{Exit, print};
 
 pub(crate) fn run(args: &ExplainArgs) -> Result<Exit, Box<CliError>> {
     let name = args.slug.trim_start_matches("error[").trim_end_matches(']');
-    let Some(page) = Slug::of(name).and_then(page_of).or_else(|| page_of_rule(name)) else {
+    let Some(page) = page(name) else {
         let names: Vec<_> = Slug::PAGES.iter().map(|(slug, _)| slug.text()).collect();
         let text = format!("there is no error {name:?}");
         return Err(CliError::new(Exit::USAGE, Slug::NotAnError, text)
@@ -14,6 +15,11 @@ pub(crate) fn run(args: &ExplainArgs) -> Result<Exit, Box<CliError>> {
     };
     print(page)?;
     Ok(Exit::OK)
+}
+
+pub(crate) fn page(name: &str) -> Option<&'static str> {
+    let slug = Slug::of(name).or_else(|| compat::renamed_slug(name));
+    slug.and_then(page_of).or_else(|| page_of_rule(name))
 }
 
 fn page_of(slug: Slug) -> Option<&'static str> {

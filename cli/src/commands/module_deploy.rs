@@ -39,10 +39,15 @@ pub(crate) async fn deploy(
     let mut deployment = Deployment::new(&args.activation, options)?;
     let code = Bytes::from(read_module(&args.file)?);
     let mode = Mode::from(args.mode);
-    if args.dry_run {
+    if args.dry_run || args.plan {
         let Deployment { mut leader, argument, .. } = deployment;
         let wait = args.activation.wait;
-        return module_dry_run::run(&mut leader, &code, mode, &argument, wait, options).await;
+        return match module_dry_run::run(&mut leader, &code, mode, &argument, wait, options).await {
+            Err(error) if !args.dry_run && error.slug() == Slug::ModuleAnswersDiffer => {
+                Ok(Exit::OK)
+            }
+            result => result,
+        };
     }
     let hash = hash_of(&code).to_string();
     let before = deployment.overview().await?;
@@ -140,7 +145,7 @@ impl<'a> Deployment<'a> {
             Ok(json) => Schema::parse(&json)
                 .map(Some)
                 .map_err(|error| CliError::host(format!("module {hash}: {error}"))),
-            Err(error) if error.slug() == Slug::NoSchema => Ok(None),
+            Err(error) if matches!(error.slug(), Slug::NoSchema | Slug::NodeTooOld) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -203,7 +208,7 @@ impl<'a> Deployment<'a> {
             mode,
             expected,
             force: self.args.force,
-            argument: Some(hex(&self.argument)),
+            argument: (!self.argument.is_empty()).then(|| hex(&self.argument)),
             ..ActivationOptions::default()
         };
         let activated = self.activate_when_ready(&output.hash, request).await?;

@@ -26,8 +26,8 @@ pub(crate) async fn list(options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
 }
 
 #[derive(Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-struct ModuleDetails {
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub(crate) struct ModuleDetails {
     hash: String,
     active: bool,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -77,7 +77,7 @@ fn start_log(log: &config::Log, options: &GlobalArgs) -> Result<(), Box<CliError
         1 => "debug",
         _ => "trace",
     };
-    let filter = EnvFilter::try_new(filter)
+    let filter = EnvFilter::try_new(crate::compat::log_filter(filter))
         .map_err(|error| CliError::input(format!("log.filter is {filter:?}: {error}")))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)

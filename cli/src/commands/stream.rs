@@ -17,7 +17,6 @@ use crate::arguments::CallKind;
 use crate::credentials::SessionCredentials;
 use crate::error::{CliError, Slug};
 use crate::output::{Exit, one_line, print, print_json};
-use crate::payload::PayloadConverter;
 use crate::session::{Session, call_error};
 use crate::signals::Signals;
 use crate::topology::discover;
@@ -29,7 +28,20 @@ struct RequestOutput<'a> {
     request: &'a RawValue,
 }
 
+/// Prints a request, with the JSON of its payload.
+type PrintRequest = fn(&ServerRequest, &RawValue, Format) -> Result<(), Box<CliError>>;
+
 pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+    print_with(args, "waiting for requests of the module", print_request, options).await
+}
+
+/// Runs the command. `waiting` tells the user that the stream has begun.
+pub(crate) async fn print_with(
+    args: &CallArgs,
+    waiting: &str,
+    print: PrintRequest,
+    options: &GlobalArgs,
+) -> Result<Exit, Box<CliError>> {
     let credentials = SessionCredentials::read(args.session.as_deref())?;
     let deadline = Instant::now() + options.timeout;
     let mut signals = Signals::new()?;
@@ -47,7 +59,7 @@ pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result<Exit, B
         (true, None) => return call(args, options).await,
     };
     let result = tokio::select! {
-        result = print_requests(&session, command, options, deadline) => {
+        result = print_requests(&session, command, waiting, print, options, deadline) => {
             result.map(|never| match never {})
         }
         exit = signals.next() => Ok(exit),
@@ -60,6 +72,8 @@ pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result<Exit, B
 async fn print_requests(
     session: &Session,
     command: Option<Vec<u8>>,
+    waiting: &str,
+    print: PrintRequest,
     options: &GlobalArgs,
     deadline: Instant,
 ) -> Result<Infallible, Box<CliError>> {
@@ -69,33 +83,33 @@ async fn print_requests(
     {
         return Err(call_error(&session.converter, error, deadline).await);
     }
-    eprintln!("waiting for requests of the module - press Ctrl+C to stop");
+    eprintln!("{waiting} - press Ctrl+C to stop");
     while let Some(request) = requests.next().await {
-        print_request(&session.converter, &request, options).await?;
+        let (kind, deadline) = (PayloadKind::Request, Instant::now() + options.timeout);
+        let json = session.converter.to_json(kind, &request.payload, None, deadline).await?;
+        print(&request, &json, options.output)?;
         request.ack();
     }
     Err(CliError::new(Exit::REFUSED, Slug::SessionEnded, session.describe_end().await))
 }
 
-async fn print_request(
-    converter: &PayloadConverter,
+fn print_request(
     request: &ServerRequest,
-    options: &GlobalArgs,
+    json: &RawValue,
+    format: Format,
 ) -> Result<(), Box<CliError>> {
-    let deadline = Instant::now() + options.timeout;
-    let json = converter.to_json(PayloadKind::Request, &request.payload, None, deadline).await?;
-    match options.output {
+    match format {
         Format::Text => print(&one_line(json.get())),
         Format::Json => {
             let (id, time) = (request.id.to_string(), format_time(request.created_at));
-            print_json(&RequestOutput { id, time, request: &json })
+            print_json(&RequestOutput { id, time, request: json })
         }
     }
 }
 
 /// Formats milliseconds since the Unix epoch. Times outside of the years 1970 to 9999 become the
 /// nearest time inside.
-fn format_time(milliseconds: i64) -> String {
+pub(crate) fn format_time(milliseconds: i64) -> String {
     const LAST: u64 = 253_402_300_799_999;
     let milliseconds = u64::try_from(milliseconds).unwrap_or(0).min(LAST);
     format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(milliseconds)).to_string()

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::{Client, ConnectionState, ServerRequests};
+use quorate_node::admin::PayloadKind;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
@@ -21,8 +22,10 @@ use tokio::time::{Instant, timeout_at};
 use self::job::{Job, JobOutcome, JobReport, JobRunner};
 use crate::args::{Capability, GlobalArgs, SLOTS_CAPABILITY, WorkArgs};
 use crate::arguments::active_schema;
+use crate::compat::OldJob;
 use crate::error::{CliError, Slug};
 use crate::output::{Exit, one_line};
+use crate::payload::{PayloadConverter, UserPayload};
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::topology::{discover, discover_members};
@@ -113,7 +116,17 @@ async fn reopen_session(args: &WorkArgs, options: &GlobalArgs) -> Session {
 /// Checks that the active module takes the reports of a worker. Otherwise, the worker would wait for ever.
 async fn check_module(options: &GlobalArgs) -> Result<(), Box<CliError>> {
     let deadline = Instant::now() + options.timeout;
-    let schema = active_schema(&discover_members(options, deadline).await?, deadline).await?;
+    let topology = discover_members(options, deadline).await?;
+    let schema = match active_schema(&topology, deadline).await {
+        Err(error) if matches!(error.slug(), Slug::NoSchema | Slug::NodeTooOld) => {
+            let probe = serde_json::from_str(OldJob::PROBE).expect("the probe is JSON");
+            let converter = PayloadConverter::new(&topology);
+            let probe =
+                converter.to_bytes(PayloadKind::Command, UserPayload::Json(probe), deadline);
+            return probe.await.map(drop).map_err(|_| error);
+        }
+        schema => schema?,
+    };
     let commands = schema.commands();
     let missing = ["done", "failed", "renew"]
         .into_iter()

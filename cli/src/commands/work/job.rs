@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::command::{self, CommandResult};
 use crate::args::Format;
+use crate::compat::OldJob;
 use crate::error::{CliError, Slug};
 use crate::output::{Exit, one_line, print, print_json};
 
@@ -33,6 +34,8 @@ pub(super) struct Job {
     pub(super) capability: String,
     lease_seconds: u32,
     payload: Value,
+    #[serde(skip)]
+    old: Option<OldJob>,
 }
 
 /// A request of a module to a worker.
@@ -62,6 +65,8 @@ pub(super) struct JobReport {
     pub(super) outcome: JobOutcome,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    #[serde(skip)]
+    old: Option<OldJob>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -101,7 +106,10 @@ impl Job {
         let job = match serde_json::from_slice(payload) {
             Ok(JobRequest::Plain(job)) => Some(job),
             Ok(JobRequest::Named(jobs)) => jobs.into_values().next(),
-            Err(_) => None,
+            Err(_) => OldJob::parse(payload).and_then(|old| {
+                let job = Self::deserialize(old.current()).ok()?;
+                Some(Self { old: Some(old), ..job })
+            }),
         };
         job.ok_or_else(|| {
             let text = "the module sent a request that is not a job";
@@ -123,7 +131,10 @@ impl Job {
 impl JobReport {
     pub(super) fn print(&self, format: Format) -> Result<(), Box<CliError>> {
         if format == Format::Json {
-            return print_json(self);
+            return match &self.old {
+                Some(old) => print_json(&old.identify(json!(self))),
+                None => print_json(self),
+            };
         }
         let outcome = match self.outcome {
             JobOutcome::Done => "done",
@@ -141,7 +152,7 @@ impl JobRunner {
     /// Runs a job, and sends its result to the module.
     pub(super) async fn run(self: Arc<Self>, job: Job) -> Result<JobReport, Box<CliError>> {
         let (outcome, error) = self.run_to_outcome(&job).await?;
-        Ok(JobReport { job: job.id, attempt: job.attempt, outcome, error })
+        Ok(JobReport { job: job.id, attempt: job.attempt, outcome, error, old: job.old })
     }
 
     async fn run_to_outcome(
@@ -152,7 +163,7 @@ impl JobRunner {
             None => {
                 match self.format {
                     Format::Text => print(&one_line(&job.line()))?,
-                    Format::Json => print_json(job)?,
+                    Format::Json => job.old.as_ref().map_or_else(|| print_json(job), print_json)?,
                 }
                 CommandResult::Succeeded(String::new())
             }
@@ -173,7 +184,7 @@ impl JobRunner {
         let pause = Duration::from_secs(job.lease_seconds.into()) / RENEWALS_PER_LEASE;
         loop {
             tokio::time::sleep(pause).await;
-            match self.send(&json!({ "renew": { "job": job.id } })).await {
+            match self.send(job, "renew", json!({ "job": job.id })).await {
                 Ok(()) => {}
                 Err(ReportError::Late) => return,
                 // If the session has ended, `run_jobs` notices it.
@@ -189,7 +200,7 @@ impl JobRunner {
         job: &Job,
         result: &str,
     ) -> Result<(JobOutcome, Option<String>), Box<CliError>> {
-        match self.send(&json!({ "done": { "job": job.id, "result": result } })).await {
+        match self.send(job, "done", json!({ "job": job.id, "result": result })).await {
             Ok(()) => Ok((JobOutcome::Done, None)),
             Err(ReportError::Late) => Ok((JobOutcome::Late, None)),
             Err(ReportError::Other(CallError::Rejected {
@@ -208,7 +219,7 @@ impl JobRunner {
         job: &Job,
         error: String,
     ) -> Result<(JobOutcome, Option<String>), Box<CliError>> {
-        match self.send(&json!({ "failed": { "job": job.id, "error": error } })).await {
+        match self.send(job, "failed", json!({ "job": job.id, "error": error })).await {
             Ok(()) => Ok((JobOutcome::Failed, Some(error))),
             Err(ReportError::Late) => Ok((JobOutcome::Late, Some(error))),
             Err(ReportError::Other(error)) => unsent_outcome(job, &error),
@@ -216,9 +227,16 @@ impl JobRunner {
     }
 
     /// Sends a command to the module, which runs it exactly once.
-    async fn send(&self, command: &Value) -> Result<(), ReportError> {
+    async fn send(&self, job: &Job, name: &str, fields: Value) -> Result<(), ReportError> {
+        let command = match &job.old {
+            Some(old) => old.command(name, fields),
+            None => json!({ name: fields }),
+        };
         let client = self.client.with_call_timeout(RESULT_TIMEOUT);
-        client.call_bytes(command.to_string().into_bytes()).await?;
+        let applied = client.call_bytes(command.to_string().into_bytes()).await?;
+        if job.old.is_some() && applied.response == OldJob::LATE {
+            return Err(ReportError::Late);
+        }
         Ok(())
     }
 }

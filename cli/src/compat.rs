@@ -1,0 +1,202 @@
+//! Deprecated commands, names and formats of release ed451dc. The help does not show them.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand};
+use quorate_client::ServerRequest;
+use quorate_node::write_old_names;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use crate::args::session::CallArgs;
+use crate::args::{Cli, Command, Format, GlobalArgs, PayloadArgs, RepairSkipArgs};
+use crate::commands::cluster_hash::NodeHash;
+use crate::commands::module_list::ModuleDetails;
+use crate::commands::{repair_skip, stream};
+use crate::error::{CliError, Slug};
+use crate::output::{Exit, one_line, print, print_json};
+
+write_old_names!(ModuleDetails, "active" was "in-force");
+write_old_names!(NodeHash, "consistency-check" was "checkpoint");
+
+/// Returns the error that has taken the place of an old one.
+pub(crate) fn renamed_slug(name: &str) -> Option<Slug> {
+    match name {
+        "module-migration-given-up" => Some(Slug::ModuleMigrationAborted),
+        "module-plan-unfinished" => Some(Slug::ModuleDryRunUnfinished),
+        "skip-incomplete" => Some(Slug::SkipRefused),
+        _ => None,
+    }
+}
+
+/// Extends `log.filter`: a level for the crate `quorate_host` also applies to the crates that were
+/// split from it. Directives for these crates come later, and so win.
+pub(crate) fn log_filter(filter: &str) -> String {
+    let levels = filter.split(',').filter_map(|part| part.trim().strip_prefix("quorate_host="));
+    let crates = ["node", "gateway", "raft", "storage", "runtime"];
+    let added = levels.flat_map(|level| crates.map(|name| format!("quorate_{name}={level},")));
+    added.collect::<String>() + filter
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct WatchArgs {
+    /// Key of the module kv
+    key: String,
+}
+
+/// `quorate watch`.
+pub(crate) async fn watch(args: &WatchArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+    let key = &args.key;
+    if !(1..=256).contains(&key.len()) {
+        return Err(CliError::input("a key has 1 to 256 bytes"));
+    }
+    let arguments = vec![json!({ "watch": { "key": key } }).to_string()];
+    let call =
+        CallArgs { payload: PayloadArgs { arguments, hex: None, file: None }, session: None };
+    stream::print_with(&call, &format!("watching {key}"), print_notification, options).await
+}
+
+fn print_notification(
+    request: &ServerRequest,
+    notification: &RawValue,
+    format: Format,
+) -> Result<(), Box<CliError>> {
+    #[derive(Serialize)]
+    struct Line<'a> {
+        seq: &'a str,
+        time: &'a str,
+        notification: &'a RawValue,
+    }
+    #[derive(Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    enum Notification {
+        Value { key: String, value: String },
+        Deleted { key: String },
+    }
+    let (seq, time) = (&request.id.to_string(), &stream::format_time(request.created_at));
+    if format == Format::Json {
+        return print_json(&Line { seq, time, notification });
+    }
+    let change = match serde_json::from_str(notification.get()) {
+        Ok(Notification::Value { key, value }) => format!("key={key} value={value}"),
+        Ok(Notification::Deleted { key }) => format!("key={key} deleted"),
+        Err(_) => {
+            let text = format!("the active module is not kv; it sent {notification}");
+            return Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text));
+        }
+    };
+    print(&one_line(&format!("[{time}] seq={seq} {change}")))
+}
+
+/// Command lines that [`Cli`] cannot accept without a change of its help.
+#[derive(Debug, Parser)]
+pub(crate) struct OldCli {
+    #[command(flatten)]
+    options: GlobalArgs,
+    #[command(subcommand)]
+    command: OldCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum OldCommand {
+    #[command(subcommand)]
+    Repair(OldRepairCommand),
+}
+
+#[derive(Debug, Subcommand)]
+enum OldRepairCommand {
+    Skip(OldSkipArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OldSkipArgs {
+    #[arg(value_parser = parse_place)]
+    place: (u64, u32),
+    #[arg(long)]
+    whole: bool,
+    /// Has no effect, because the command changes only one node.
+    #[arg(long)]
+    absent: Vec<u64>,
+    #[arg(long)]
+    data_dir: Option<PathBuf>,
+}
+
+fn parse_place(text: &str) -> Result<(u64, u32), &'static str> {
+    let place = text.split_once(':');
+    let place = place.and_then(|(index, at)| Some((index.parse().ok()?, at.parse().ok()?)));
+    place.ok_or("expected INDEX:POSITION")
+}
+
+pub(crate) fn parse_old_line(words: &[OsString]) -> Option<Cli> {
+    let OldCli { options, command } = OldCli::try_parse_from(words).ok()?;
+    let OldCommand::Repair(OldRepairCommand::Skip(args)) = command;
+    Some(Cli { options, command: Command::OldSkip(args) })
+}
+
+/// `quorate repair skip INDEX:POSITION`. A node that panics exits, so no request can reach it.
+pub(crate) async fn skip(args: &OldSkipArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+    let ((index, position), whole) = (args.place, args.whole);
+    let Some(data_dir) = args.data_dir.clone() else {
+        let flag = if whole { " --whole" } else { "" };
+        let text =
+            "nothing was skipped: a node that panics exits, and must be repaired on its host";
+        return Err(CliError::new(Exit::REFUSED, Slug::SkipRefused, text).hint(format!(
+            "run this on every node that stopped there, and then start the node:\n\
+             quorate repair skip --data-dir DIR {index} {position}{flag}"
+        )));
+    };
+    repair_skip::run(&RepairSkipArgs { data_dir, index, position, whole }, options).await
+}
+
+/// A job of the module work-queue of ed451dc. A cluster runs that module until it gets another one.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct OldJob {
+    job: String,
+    attempt: u32,
+    capability: String,
+    version: String,
+    lease_seconds: u32,
+    payload: String,
+}
+
+impl OldJob {
+    /// A command that the old module accepts, and no other.
+    pub(crate) const PROBE: &str = r#"{"progress":{"job":"1","attempt":1}}"#;
+    /// Response if another worker has the job.
+    pub(crate) const LATE: &[u8] = br#""late""#;
+
+    pub(crate) fn parse(request: &[u8]) -> Option<Self> {
+        let request: Value = serde_json::from_slice(request).ok()?;
+        Self::deserialize(request.get("job")?).ok()
+    }
+
+    /// Returns the same job as the current module would send it.
+    pub(crate) fn current(&self) -> Value {
+        json!({
+            "id": self.job.parse::<u64>().ok(),
+            "attempt": self.attempt,
+            "capability": format!("{}={}", self.capability, self.version),
+            "lease-seconds": self.lease_seconds,
+            "payload": self.payload,
+        })
+    }
+
+    /// Adds the id and the attempt to the fields of a command or report, in their old form.
+    pub(crate) fn identify(&self, mut fields: Value) -> Value {
+        fields["job"] = self.job.as_str().into();
+        fields["attempt"] = self.attempt.into();
+        fields
+    }
+
+    /// Translates a command for the current module.
+    pub(crate) fn command(&self, name: &str, fields: Value) -> Value {
+        let name = if name == "renew" { "progress" } else { name };
+        json!({ name: self.identify(fields) })
+    }
+}
+
+#[cfg(test)]
+mod releases_test;

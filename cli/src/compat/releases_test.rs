@@ -1,0 +1,130 @@
+//! Holds the command line and the names of errors against each release.
+//!
+//! The files in `cli/tests/releases/` come from the help and the explanations that the released programs
+//! printed. They never change. Hidden aliases count, so a renamed flag passes only if its old name works.
+
+use std::collections::BTreeSet;
+
+use clap::{ArgAction, CommandFactory as _};
+use quorate_node::admin::ErrorBody;
+
+use super::*;
+use crate::commands::explain;
+
+macro_rules! golden {
+    ($file:literal) => {
+        [
+            include_str!(concat!("../../tests/releases/ed451dc/", $file)),
+            include_str!(concat!("../../tests/releases/386b63d/", $file)),
+        ]
+    };
+}
+
+/// Describes a command and those below it, in the form of `command-line.txt`.
+fn describe(command: &clap::Command, path: &str, facts: &mut BTreeSet<String>) {
+    facts.insert(path.to_owned());
+    for argument in command.get_arguments() {
+        let longs = argument.get_long().into_iter();
+        let longs = longs.chain(argument.get_all_aliases().unwrap_or_default());
+        let position = argument.get_index().map(|index| format!("#{index}"));
+        let shorts = argument.get_short().into_iter();
+        let shorts = shorts.chain(argument.get_all_short_aliases().unwrap_or_default());
+        let mut details = vec![match argument.get_action() {
+            ArgAction::Set | ArgAction::Append => "takes a value".to_owned(),
+            _ => "takes no value".to_owned(),
+        }];
+        details.extend(argument.is_global_set().then(|| "is global".to_owned()));
+        details.extend(shorts.map(|short| format!("short -{short}")));
+        details.extend(argument.get_env().map(|name| format!("env {}", name.display())));
+        let defaults = argument.get_default_values().iter();
+        details.extend(defaults.map(|value| format!("default {}", value.display())));
+        for value in argument.get_possible_values() {
+            details.extend(value.get_name_and_aliases().map(|name| format!("value {name}")));
+        }
+        for name in longs.map(|long| format!("--{long}")).chain(position) {
+            facts.extend(details.iter().map(|detail| format!("{path} {name} {detail}")));
+        }
+    }
+    for below in command.get_subcommands() {
+        for name in below.get_all_aliases().chain([below.get_name()]) {
+            describe(below, &format!("{path} {name}"), facts);
+        }
+    }
+}
+
+#[test]
+fn released_commands_flags_variables_defaults_and_values_exist() {
+    let facts = |mut command: clap::Command| {
+        let mut facts = BTreeSet::new();
+        command.build();
+        describe(&command, "quorate", &mut facts);
+        facts
+    };
+    let (current, old) = (facts(Cli::command()), facts(OldCli::command()));
+    let [ed451dc, later @ ..] = golden!("command-line.txt");
+    let released = ed451dc.lines().filter(|fact| !old.contains(*fact));
+    let released = released.chain(later.into_iter().flat_map(str::lines));
+    let missing: Vec<_> = released.filter(|fact| !current.contains(*fact)).collect();
+    assert!(missing.is_empty(), "released, and now gone: {missing:#?}");
+}
+
+/// Finds a new required argument, or a narrower syntax of a value.
+#[test]
+fn released_examples_are_accepted() {
+    for line in golden!("examples.jsonl").into_iter().flat_map(str::lines) {
+        let words: Vec<String> = serde_json::from_str(line).expect("a list of words");
+        if let Err(error) = Cli::parse_line(words) {
+            panic!("{line}: {error}");
+        }
+    }
+}
+
+#[test]
+fn released_errors_keep_their_names_and_exit_codes() {
+    for line in golden!("errors.txt").into_iter().flat_map(str::lines) {
+        let (name, exit) = line.split_once(' ').unwrap_or((line, ""));
+        let page = explain::page(name).unwrap_or_else(|| panic!("the error {name} is gone"));
+        assert!(exit.is_empty() || page.contains(&format!("Exit code {exit}")), "{line}");
+    }
+    let exits = [
+        Exit::OK,
+        Exit::REFUSED,
+        Exit::USAGE,
+        Exit::UNREACHABLE,
+        Exit::UNKNOWN,
+        Exit::UNHEALTHY,
+        Exit::MODULE_REJECTED,
+        Exit::NEEDS_OPERATOR,
+    ];
+    assert_eq!(exits.map(|exit| exit.0), [0, 1, 2, 3, 4, 5, 6, 78]);
+}
+
+#[tokio::test]
+async fn old_skip_without_a_directory_is_refused_with_the_new_command() {
+    let line = "quorate repair skip 1207:3 --whole --absent 2 --yes".split(' ');
+    let Ok(Cli { command: Command::OldSkip(args), options }) = Cli::parse_line(line) else {
+        panic!("the line is not accepted");
+    };
+    let error = skip(&args, &options).await.expect_err("no node was changed");
+    assert_eq!((error.slug(), error.exit()), (Slug::SkipRefused, Exit::REFUSED));
+    assert!(error.text(false).contains("quorate repair skip --data-dir DIR 1207 3 --whole"));
+}
+
+#[test]
+fn refusal_of_something_unknown_says_that_the_node_is_too_old() {
+    let slug = |code: &str, message: &str| {
+        let (code, message) = (code.to_owned(), message.to_owned());
+        Box::<CliError>::from(ErrorBody { code, message, hint: None, leader: None }).slug()
+    };
+    assert_eq!(slug("not-found", "no such path"), Slug::NodeTooOld);
+    assert_eq!(slug("invalid-request", "unknown field `later`, expected `set`"), Slug::NodeTooOld);
+    assert_eq!(slug("invalid-request", "name at least one limit to set"), Slug::NotApplied);
+    assert_eq!(slug("view-refused", "unknown variant `sett`"), Slug::NotApplied);
+}
+
+#[test]
+fn level_of_the_old_crate_applies_to_its_parts() {
+    assert_eq!(log_filter("info,openraft=error"), "info,openraft=error");
+    let filter = log_filter("info,quorate_host=debug");
+    assert!(filter.contains("quorate_gateway=debug,") && filter.ends_with("quorate_host=debug"));
+}
