@@ -4,12 +4,13 @@
 //! variable `QUORATE_BINARY` names the program, as `cargo xtask` sets it. Without this variable,
 //! the harness lets cargo build the program, once in each process.
 
-use std::env;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
+use std::{env, fs};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use tempfile::TempDir;
 
 /// Build profile of `quorate`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,10 +48,47 @@ pub fn quorate_binary(profile: Profile) -> Result<PathBuf> {
     Ok(path)
 }
 
+/// Returns the path of `quorate` as of a released commit. The first call builds it from the history of
+/// this repository, which blocks this thread for minutes. Returns `None` if the history lacks the commit.
+///
+/// # Errors
+/// Returns an error if the build fails.
+pub fn released_binary(commit: &str) -> Result<Option<PathBuf>> {
+    let directory = quorate_binary(Profile::current())?.with_file_name("releases");
+    let binary = directory.join(format!("quorate-{commit}"));
+    if binary.exists() {
+        return Ok(Some(binary));
+    }
+    fs::create_dir_all(&directory)?;
+    let sources = TempDir::new_in(&directory)?;
+    let archive = sources.path().join("sources.tar");
+    let mut git = Command::new("git");
+    git.current_dir(workspace()?).args(["archive", commit, "--output"]).arg(&archive);
+    if !git.status().is_ok_and(|status| status.success()) {
+        return Ok(None);
+    }
+    let unpacked = Command::new("tar").arg("-xf").arg(archive).current_dir(&sources).status()?;
+    ensure!(unpacked.success(), "tar cannot unpack commit {commit}: {unpacked}");
+    let mut cargo = cargo_build(sources.path());
+    cargo.args(["--locked", "--target-dir", "target"]);
+    fs::rename(run(cargo)?, &binary)?;
+    Ok(Some(binary))
+}
+
+fn workspace() -> Result<&'static Path> {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    tests.parent().context("the tests are in a folder of the workspace")
+}
+
 fn build(profile: Profile) -> Result<PathBuf> {
-    let workspace = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .context("the tests are in a folder of the workspace")?;
+    let mut cargo = cargo_build(workspace()?);
+    if profile == Profile::Release {
+        cargo.arg("--release");
+    }
+    run(cargo)
+}
+
+fn cargo_build(workspace: &Path) -> Command {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo
         .current_dir(workspace)
@@ -58,9 +96,11 @@ fn build(profile: Profile) -> Result<PathBuf> {
         .arg("--message-format=json-render-diagnostics")
         .stdin(Stdio::null())
         .stderr(Stdio::inherit());
-    if profile == Profile::Release {
-        cargo.arg("--release");
-    }
+    cargo
+}
+
+/// Runs a build, and returns the path of `quorate`.
+fn run(mut cargo: Command) -> Result<PathBuf> {
     let output = cargo.output().with_context(|| format!("run {cargo:?}"))?;
     if !output.status.success() {
         bail!("cargo cannot build quorate: {}", output.status);

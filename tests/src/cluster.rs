@@ -320,6 +320,11 @@ impl Cluster {
         Ok(())
     }
 
+    /// Sets the program for the next start of a node.
+    pub fn set_binary(&mut self, id: NodeId, binary: &Path) {
+        binary.clone_into(&mut self.node_mut(id).binary);
+    }
+
     /// Sets the failpoint for the next start of a node, as in [`Settings::failpoint`].
     pub fn set_failpoint(&mut self, id: NodeId, failpoint: Option<&str>) {
         self.node_mut(id).failpoint = failpoint.map(str::to_owned);
@@ -382,6 +387,12 @@ impl Cluster {
     #[must_use]
     pub fn http_address(&self, id: NodeId) -> SocketAddr {
         self.node(id).http
+    }
+
+    /// Returns the address of a node's admin API.
+    #[must_use]
+    pub fn admin_address(&self, id: NodeId) -> SocketAddr {
+        self.node(id).admin
     }
 
     /// Returns the status of a node.

@@ -20,7 +20,7 @@ mod sockets;
 mod status;
 mod wait;
 
-pub use binary::{Profile, quorate_binary};
+pub use binary::{Profile, quorate_binary, released_binary};
 pub use cluster::{Cluster, Settings};
 pub use example::run_example;
 pub use node::{NEEDS_OPERATOR, Usage};

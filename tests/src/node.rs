@@ -23,7 +23,7 @@ pub(crate) struct Node {
     pub(crate) admin: SocketAddr,
     pub(crate) leader_proxy: SocketAddr,
     pub(crate) http: SocketAddr,
-    binary: PathBuf,
+    pub(crate) binary: PathBuf,
     config: PathBuf,
     log: PathBuf,
     /// Value of `QUORATE_FAILPOINT`.

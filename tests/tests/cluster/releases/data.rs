@@ -1,0 +1,156 @@
+//! Data directories and snapshots that released versions have written.
+//!
+//! Each archive in `data/` has the directories of three nodes that were killed or stopped, and a snapshot
+//! of their cluster. Their logs have entries that the state does not contain yet.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use quorate_client::Client;
+use quorate_client::protocol::SessionSecret;
+use quorate_tests::{Cluster, Profile, Settings, kv, quorate_binary, wait_for};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+fn unpack(archive: &str) -> TempDir {
+    let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/releases/data");
+    let data = tempfile::tempdir().unwrap();
+    let mut tar = Command::new("tar");
+    tar.arg("-xJf").arg(archives.join(format!("{archive}.tar.xz"))).current_dir(&data);
+    assert!(tar.status().unwrap().success());
+    data
+}
+
+async fn open(data: &TempDir) -> Cluster {
+    let settings = Settings { data: Some(data.path().to_owned()), ..Settings::default() };
+    Cluster::start_with(settings).await.unwrap()
+}
+
+/// Runs a command that makes node 1 the only member of a new cluster, and starts this cluster.
+async fn fork(data: &TempDir, arguments: &[&str]) -> Cluster {
+    fs::write(data.path().join("fork.toml"), "[node]\nid = 1\ndata-dir = 'node-1'\n").unwrap();
+    let mut command = Command::new(quorate_binary(Profile::current()).unwrap());
+    command.args(arguments).args(["--yes", "--config", "fork.toml"]).current_dir(data);
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let settings = Settings { nodes: 1, data: Some(data.path().to_owned()), ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    assert_eq!(cluster.sessions().await.unwrap(), 0, "the old sessions have ended");
+    cluster
+}
+
+async fn restore(data: &TempDir) -> Cluster {
+    fs::remove_dir_all(data.path().join("node-1")).unwrap();
+    fork(data, &["snapshot", "restore", "saved.snapshot"]).await
+}
+
+async fn connect(cluster: &Cluster) -> Client {
+    Client::builder(cluster.endpoints()).connect().await.unwrap()
+}
+
+/// Continues a session, which is given as `quorate session new` prints it.
+async fn resume(cluster: &Cluster, session: &str) -> Client {
+    let (id, secret) = session.trim().split_once(':').unwrap();
+    let byte = |at: usize| u8::from_str_radix(&secret[2 * at..2 * at + 2], 16).unwrap();
+    let secret = SessionSecret(std::array::from_fn(byte));
+    let builder = Client::builder(cluster.endpoints()).resume(id.parse().unwrap(), secret);
+    builder.connect().await.unwrap()
+}
+
+async fn assert_value(client: &Client, key: &str, value: &str) {
+    let found = client.query_bytes(kv::get(key)).await.unwrap();
+    assert_eq!(found.answer, kv::value(Some(value)), "{key}");
+}
+
+/// Returns a job of the module work-queue, as JSON text.
+async fn job(client: &Client, id: Value) -> String {
+    let query = json!({"job": {"job": id}}).to_string();
+    String::from_utf8(client.query_bytes(query.into()).await.unwrap().answer).unwrap()
+}
+
+async fn assert_job(client: &Client, id: Value, text: &str) {
+    let job = job(client, id).await;
+    assert!(job.contains(text), "{text} is not in {job}");
+}
+
+async fn assert_keys_of_386b63d(client: &Client) {
+    for number in 0..200 {
+        let value = format!("välue {number} ").repeat(1 + number % 40);
+        assert_value(client, &format!("key-{number}"), &value).await;
+    }
+}
+
+#[tokio::test]
+async fn directories_of_386b63d_have_their_keys_and_sessions() {
+    let data = unpack("386b63d-kv");
+    let cluster = open(&data).await;
+    let session = "0260826f-3e70-4cca-acf3-de832c088138:\
+                   ab9892e54e218124f45234e7eabc1cd595f381bd9e564511ff7b7b45df6f49a2";
+    let client = resume(&cluster, session).await;
+    assert_keys_of_386b63d(&client).await;
+    // The session watches this key, and has not acknowledged the last changes.
+    let mut requests = client.requests().unwrap();
+    let first = requests.next().await.unwrap();
+    assert_eq!(first.payload, kv::notification("watched-1", "a"));
+    client.call_bytes(kv::set("watched-1", "c")).await.unwrap();
+    cluster.equal_hash().await.unwrap();
+}
+
+#[tokio::test]
+async fn snapshot_of_386b63d_is_restored() {
+    let data = unpack("386b63d-kv");
+    let cluster = restore(&data).await;
+    assert_keys_of_386b63d(&connect(&cluster).await).await;
+}
+
+#[tokio::test]
+async fn directories_of_386b63d_have_their_jobs() {
+    let data = unpack("386b63d-work-queue");
+    let cluster = open(&data).await;
+    let session = "2a72e0bf-4643-46cd-873f-06f87d88657e:\
+                   d959f3d2a7ccbfe89e95c1fa1f7a3b395e2bea83c32f2b0b358bab5369225853";
+    let worker = resume(&cluster, session).await;
+    for (id, state) in (1..).zip(["waiting", "done", "failed", "running"]) {
+        assert_job(&worker, json!(id), &format!("\"{state}\"")).await;
+    }
+    worker
+        .call_bytes(json!({"done": {"job": 4, "result": "later"}}).to_string().into())
+        .await
+        .unwrap();
+    assert_job(&worker, json!(4), "later").await;
+    cluster.equal_hash().await.unwrap();
+}
+
+/// Node 1 was killed before it flushed the entries that set and fired timers. Node 2 has flushed them,
+/// and node 3 never got them.
+#[tokio::test]
+async fn directories_of_ed451dc_have_their_jobs_sessions_and_timers() {
+    let data = unpack("ed451dc-work-queue");
+    let cluster = open(&data).await;
+    let session = fs::read_to_string(data.path().join("worker")).unwrap();
+    let worker = resume(&cluster, &session).await;
+    for (id, state) in [("1", "waiting"), ("2", "in-hand"), ("4", "failed")] {
+        assert_job(&worker, json!(id), &format!("\"state\":\"{state}\"")).await;
+    }
+    let has_failed = async || job(&worker, json!("3")).await.contains("failed").then_some(());
+    wait_for("the lease of job 3 ends", has_failed).await.unwrap();
+    let done = json!({"done": {"job": "2", "attempt": 1, "result": "later"}});
+    worker.call_bytes(done.to_string().into()).await.unwrap();
+    assert_job(&worker, json!("2"), "later").await;
+    cluster.equal_hash().await.unwrap();
+}
+
+#[tokio::test]
+async fn snapshot_of_ed451dc_is_restored() {
+    let data = unpack("ed451dc-work-queue");
+    let cluster = restore(&data).await;
+    assert_job(&connect(&cluster).await, json!("1"), "\"state\":\"waiting\"").await;
+}
+
+#[tokio::test]
+async fn last_node_of_ed451dc_becomes_a_cluster_without_the_old_sessions() {
+    let data = unpack("ed451dc-work-queue");
+    let cluster = fork(&data, &["repair", "quorum"]).await;
+    assert_job(&connect(&cluster).await, json!("4"), "\"state\":\"failed\"").await;
+}

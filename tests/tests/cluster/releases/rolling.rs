@@ -1,0 +1,104 @@
+//! A cluster of release 386b63d is upgraded node by node, while clients count.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use quorate_client::Client;
+use quorate_client::protocol::NodeId;
+use quorate_tests::{
+    Cluster, Profile, Settings, quorate_binary, released_binary, skipped, wait_for,
+};
+
+use crate::http;
+
+const ADD: &str = r#"{"add":1}"#;
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn cluster_of_386b63d_is_upgraded_node_by_node_under_load() {
+    let Some(old) = released_binary("386b63d").unwrap() else {
+        return skipped("the history of this repository lacks commit 386b63d");
+    };
+    let new = quorate_binary(Profile::current()).unwrap();
+    let (module, binary) = ("counter".to_owned(), Some(old.clone()));
+    let settings = Settings { module, binary, http: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let client = Client::builder(cluster.endpoints()).connect().await.unwrap();
+    let (in_session, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
+    let count = async {
+        while !is_done.load(Ordering::Relaxed) {
+            client.call_bytes(ADD.into()).await.unwrap();
+            in_session.fetch_add(1, Ordering::Relaxed);
+        }
+    };
+    let mut upgrade =
+        Upgrade { cluster: &mut cluster, in_session: &in_session, over_http: Vec::new() };
+    let upgrade_all = async {
+        upgrade.use_each_leader().await;
+        // The first node also goes back once.
+        for (node, binary) in [(1, &new), (1, &old), (1, &new), (2, &new), (3, &new)] {
+            upgrade.restart(NodeId(node), binary).await;
+            upgrade.use_each_leader().await;
+        }
+        is_done.store(true, Ordering::Relaxed);
+    };
+    tokio::join!(count, upgrade_all);
+
+    for (number, first) in upgrade.over_http.iter().enumerate() {
+        let key = format!("key-{number}");
+        let repeated = http::call(upgrade.cluster, number, "/v1/call", &key, ADD).await;
+        assert_eq!(&repeated, first, "{key}");
+    }
+    // Each command over HTTP came with one of the old CLI.
+    let expected = in_session.load(Ordering::Relaxed) + 2 * upgrade.over_http.len() as u64;
+    let counted = client.query_bytes("null".into()).await.unwrap().answer;
+    assert_eq!(String::from_utf8(counted).unwrap(), expected.to_string());
+}
+
+struct Upgrade<'a> {
+    cluster: &'a mut Cluster,
+    /// Number of commands that the client with a session has completed.
+    in_session: &'a AtomicU64,
+    /// Responses to the commands over HTTP.
+    over_http: Vec<String>,
+}
+
+impl Upgrade<'_> {
+    async fn restart(&mut self, node: NodeId, binary: &Path) {
+        assert!(self.cluster.stop_node(node).await.unwrap().success());
+        self.wait_for_commands().await;
+        self.cluster.set_binary(node, binary);
+        self.cluster.restart_node(node).unwrap();
+        self.cluster.wait_until_ready(node).await.unwrap();
+    }
+
+    /// Lets each node lead, and sends commands in every way: in the session, over HTTP to each node, and
+    /// with the CLI of the old release.
+    async fn use_each_leader(&mut self) {
+        for leader in self.cluster.ids() {
+            wait_for("the node leads", async || {
+                self.old_cli(&["cluster", "lead", &leader.to_string()]).await.then_some(())
+            })
+            .await
+            .unwrap();
+            self.wait_for_commands().await;
+            for node in 0..self.cluster.ids().len() {
+                let key = format!("key-{}", self.over_http.len());
+                self.over_http.push(http::call(self.cluster, node, "/v1/call", &key, ADD).await);
+                assert!(self.old_cli(&["call", ADD]).await);
+            }
+            self.cluster.equal_hash().await.unwrap();
+        }
+    }
+
+    async fn old_cli(&self, arguments: &[&str]) -> bool {
+        let mut command = tokio::process::Command::from(self.cluster.quorate_command(arguments));
+        command.output().await.unwrap().status.success()
+    }
+
+    async fn wait_for_commands(&self) {
+        let done = || self.in_session.load(Ordering::Relaxed);
+        let goal = done() + 50;
+        wait_for("the client goes on", async || (done() >= goal).then_some(())).await.unwrap();
+    }
+}
