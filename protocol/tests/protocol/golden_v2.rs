@@ -13,7 +13,7 @@ use quorate_protocol::{
 };
 use serde_json::Value;
 
-use crate::support::check_golden;
+use crate::support::{check_golden, from_hex};
 
 const TS: i64 = 1_705_680_000_000;
 const SESSION: SessionId = SessionId([
@@ -332,7 +332,7 @@ fn invalid_version_2_frames_are_refused() {
         Err(DecodeError::UnknownValue { field: "presence of a leader", value: 2 })
     );
     assert_eq!(
-        server(6, &[[0; 17].as_slice(), &[16]].concat()),
+        server(6, &[[0; 16].as_slice(), &[17]].concat()),
         Err(DecodeError::UnknownValue { field: "outcome", value: 17 })
     );
     assert_eq!(
@@ -368,5 +368,24 @@ fn outcomes_are_final_or_retryable_or_need_a_void() {
             _ => (false, true),
         };
         assert_eq!((outcome.is_final(), outcome.is_retryable()), expected, "{name}");
+    }
+}
+
+/// The `ContinueSession` of this release is shorter. All its other frames are today's.
+#[test]
+fn frames_of_release_ed451dc_keep_their_meaning() {
+    let old: Value =
+        serde_json::from_str(include_str!("../golden/quorate-v2-ed451dc.json")).unwrap();
+    let today = golden("server");
+    for (name, hex) in old["server"].as_object().unwrap() {
+        assert_eq!(hex, &today[name], "{name}");
+    }
+    let messages = client_messages();
+    for (name, hex) in old["client"].as_object().unwrap() {
+        let (_, mut expected) = messages.iter().find(|(known, _)| known == name).unwrap().clone();
+        if let ClientMessage::ContinueSession { received, .. } = &mut expected {
+            *received = None;
+        }
+        assert_eq!(ClientMessage::decode(&from_hex(hex.as_str().unwrap())), Ok(expected), "{name}");
     }
 }
