@@ -1,0 +1,78 @@
+//! Configuration files and environment variables of each release.
+
+use std::time::Duration;
+
+use quorate_node::config::{Config, Error, Layers, environment, load};
+use quorate_tests::{Cluster, Settings};
+use serde_json::Value;
+
+use super::{RELEASES, golden};
+
+fn read(text: &str, variables: &[(&str, &str)]) -> Result<Config, Error> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    let overrides = environment(variables.iter().map(|(name, value)| (name.into(), value.into())))?;
+    Ok(load(&Layers { file: Some(file.path().to_owned()), overrides })?.config)
+}
+
+/// Returns the table, the name and the value of each key, also of those in comments.
+fn keys(text: &str) -> Vec<(&str, &str, &str)> {
+    let (mut table, mut keys) = ("", Vec::new());
+    for line in text.lines() {
+        if let Some(name) = line.strip_prefix('[') {
+            table = name.trim_end_matches(']');
+        } else if let Some((key, value)) = line.trim_start_matches("# ").split_once(" = ")
+            && !key.contains(' ')
+        {
+            keys.push((table, key, value));
+        }
+    }
+    keys
+}
+
+#[test]
+fn every_released_key_works_in_a_file_and_as_a_variable() {
+    for release in RELEASES {
+        let text = golden(release, "default.toml");
+        read(&text, &[]).unwrap();
+        assert!(keys(&text).len() >= 29);
+        for (table, key, value) in keys(&text) {
+            let from_file = read(&format!("[{table}]\n{key} = {value}\n"), &[]).unwrap();
+            // A variable cannot have a list.
+            if !value.starts_with('[') {
+                let name = format!("QUORATE_{}__{key}", table.replace('.', "__"));
+                let name = name.replace('-', "_").to_uppercase();
+                let value = value.trim_matches('"').replace('_', "");
+                assert_eq!(read("", &[(&name, &value)]).unwrap(), from_file, "{release}: {name}");
+            }
+        }
+    }
+}
+
+#[test]
+fn old_name_of_the_check_interval_is_the_same_setting() {
+    let interval = |text, variables| read(text, variables).unwrap().raft.consistency_check_interval;
+    let old = "[raft]\ncheckpoint-interval = '5s'\n";
+    let new = "[raft]\nconsistency-check-interval = '6s'\n";
+    assert_eq!(interval(old, &[]), Duration::from_secs(5));
+    let variable = [("QUORATE_RAFT__CONSISTENCY_CHECK_INTERVAL", "7s")];
+    assert_eq!(interval(old, &variable), Duration::from_secs(7));
+    let variable = [("QUORATE_RAFT__CHECKPOINT_INTERVAL", "8s")];
+    assert_eq!(interval(new, &variable), Duration::from_secs(8));
+
+    assert!(read(&format!("{new}checkpoint-interval = '5s'\n"), &[]).is_err());
+    let too_short = read("[raft]\ncheckpoint-interval = '1ms'\n", &[]).unwrap_err();
+    assert!(too_short.problems()[0].place.as_ref().unwrap().contains("checkpoint-interval"));
+}
+
+#[tokio::test]
+async fn node_starts_with_the_largest_memory_of_ed451dc() {
+    let module = super::path("386b63d", "counter-c.wasm").display().to_string();
+    let genesis = "memory-max = '4GiB'".to_owned();
+    let settings = Settings { nodes: 1, module, genesis, ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let (_, limits) = cluster.get(cluster.ids()[0], "/v1/limits").await.unwrap();
+    let limits: Value = serde_json::from_str(&limits).unwrap();
+    let mut limits = limits["limits"].as_array().unwrap().iter();
+    assert_eq!(limits.find(|limit| limit["name"] == "memory-max").unwrap()["value"], 1 << 30);
+}

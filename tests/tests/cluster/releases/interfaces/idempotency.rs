@@ -1,0 +1,49 @@
+//! Hashes of idempotency keys, and fingerprints of commands, as 386b63d wrote them to its log.
+//!
+//! A release with another hash of a key would apply a repeat a second time. With another fingerprint, it
+//! would refuse the repeat.
+
+use std::fs;
+
+use quorate_node::admin::unhex;
+use quorate_tests::{Cluster, Settings};
+use serde_json::{Value, json};
+
+use super::golden;
+
+async fn check_hashes(client: Option<&str>) {
+    let secure = client.is_some();
+    let settings = Settings { nodes: 1, http: true, secure, ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let node = cluster.ids()[0];
+    let authorization = client.map_or_else(String::new, |client| {
+        let token = fs::read_to_string(cluster.keys().join(client).join("curve.key")).unwrap();
+        format!("Authorization: Bearer {}\r\n", token.trim())
+    });
+    let cases = golden("386b63d", "idempotency.jsonl");
+    let cases = cases.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let cases: Vec<Value> = cases.filter(|case| case["client"] == json!(client)).collect();
+    assert_eq!(cases.len(), 3);
+    for case in cases {
+        let text = |name| case[name].as_str().unwrap();
+        let headers = format!("{authorization}Idempotency-Key: {}\r\n", text("key"));
+        let (code, answer) =
+            cluster.post(node, text("path"), &headers, text("body")).await.unwrap();
+        assert_eq!(code, 200, "{answer}");
+        let log = fs::read(cluster.data_dir(node).join(quorate_storage::log::FILE)).unwrap();
+        for name in ["key-hash", "fingerprint"] {
+            let hash = unhex(text(name)).unwrap();
+            assert!(log.windows(hash.len()).any(|bytes| bytes == hash), "another {name}: {case}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn keys_and_commands_have_their_released_hashes() {
+    check_hashes(None).await;
+}
+
+#[tokio::test]
+async fn keys_of_an_authenticated_client_have_their_released_hashes() {
+    check_hashes(Some("billing")).await;
+}

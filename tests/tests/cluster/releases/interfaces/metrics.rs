@@ -1,0 +1,71 @@
+//! Names, types and labels of all metrics, also of those that a node shows only after a rare event.
+
+use quorate_runtime::metrics::{
+    Entry, File, InStage, Metrics, ModuleInfo, Peer, Reason, RequestKind, RequestOutcome, Slug,
+    TrapCode, UpgradeOutcome,
+};
+use serde_json::{Value, json};
+
+use super::exchanges::missing;
+use super::{RELEASES, golden};
+
+/// These metrics of ed451dc counted relayed messages. Nodes do not relay any more.
+pub(super) const WITHOUT_SUBJECT: [&str; 3] =
+    ["quorate_relays_open", "quorate_relayed_connections", "quorate_relay_messages_dropped"];
+
+/// Returns the type and the labels of each metric in the text of `/metrics`.
+pub(super) fn families(text: &str) -> Value {
+    let (mut families, mut name) = (json!({}), "");
+    for line in text.lines() {
+        if let Some(family) = line.strip_prefix("# TYPE ") {
+            let kind;
+            (name, kind) = family.split_once(' ').unwrap();
+            families[name] = json!({ "type": kind, "labels": {} });
+        } else if let Some((_, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
+            for (label, _) in labels.split("\",").filter_map(|pair| pair.split_once('=')) {
+                families[name]["labels"][label] = true.into();
+            }
+        }
+    }
+    families
+}
+
+#[test]
+fn released_metrics_keep_their_names_types_and_labels() {
+    let (metrics, slug) = (Metrics::new(), Slug("any"));
+    let (peer, reason) = (Peer { peer: 1 }, Reason { reason: slug });
+    macro_rules! show {
+        ($($($family:ident),+: $labels:expr;)+) => {
+            $($(drop(metrics.$family.get_or_create(&$labels));)+)+
+        };
+    }
+    let (name, version, hash) = Default::default();
+    metrics.set_module(&ModuleInfo { name, version, hash, state_version: 1 });
+    show! {
+        certificate_expires: [];
+        raft_replication_lag, peer_round_trip_time, peer_sent_bytes, peer_received_bytes: peer;
+        sessions_closed, sessions_rejected, client_messages_refused: reason;
+        client_connections_refused, client_connections_closed: reason;
+        db_size: File { file: slug };
+        client_requests: RequestOutcome { kind: slug, outcome: slug };
+        client_request_duration: RequestKind { kind: slug };
+        module_apply_duration: Entry { entry: slug };
+        stage_duration: InStage { stage: slug };
+        module_activations: UpgradeOutcome { outcome: slug };
+        module_traps: TrapCode { code: slug };
+    }
+    let current = families(&metrics.encode());
+    for release in RELEASES {
+        let mut released = json!({});
+        // A line has the name, the type and the labels.
+        for line in golden(release, "metrics.txt").lines() {
+            let mut words = line.split(' ');
+            let (name, kind) = (words.next().unwrap(), words.next().unwrap());
+            if !WITHOUT_SUBJECT.contains(&name) {
+                let labels: Value = words.map(|label| (label, true)).collect();
+                released[name] = json!({ "type": kind, "labels": labels });
+            }
+        }
+        assert_eq!(missing(&released, &current, release), [""; 0]);
+    }
+}

@@ -1,0 +1,90 @@
+//! The types with which the CLI talks to nodes of earlier and later releases.
+
+use quorate_node::admin::{
+    ActivatedModuleInfo, ActivationOptions, ApiError, HashAt, Invitation, LimitsInfo, MemberStatus,
+    ModuleLines, ModuleOverview, NewMember, Role, SessionPage, SnapshotInfo, Status,
+    UploadedModuleInfo,
+};
+use quorate_node::modules::DryRunReport;
+use serde_json::{Value, from_value, json};
+
+use super::exchanges::missing;
+use super::{RELEASES, golden};
+
+/// Returns the successful answers of all releases to a request.
+fn answers(request: &str) -> Vec<Value> {
+    let files =
+        RELEASES.map(|it| ["kv.jsonl", "modules.jsonl", "members.jsonl"].map(|f| golden(it, f)));
+    let steps = files.iter().flatten().flat_map(|file| file.lines());
+    let steps = steps.map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let steps = steps.filter(|step| {
+        let path = step["admin"].as_str().and_then(|line| line.split('?').next());
+        path == Some(request) && (step["code"] == 200 || request == "GET /v1/sessions/none")
+    });
+    let answers: Vec<Value> = steps.map(|step| step["answer"].clone()).collect();
+    assert!(!answers.is_empty(), "{request}");
+    answers
+}
+
+fn with_later_fields(mut value: Value) -> Value {
+    match &mut value {
+        Value::Array(items) => items.iter_mut().for_each(|it| *it = with_later_fields(it.take())),
+        Value::Object(fields) => {
+            fields.values_mut().for_each(|it| *it = with_later_fields(it.take()));
+            fields.insert("later".to_owned(), "text".into());
+        }
+        _ => {}
+    }
+    value
+}
+
+/// Fails if a response gets a field without a default, or refuses unknown fields.
+#[test]
+fn answers_of_earlier_and_later_nodes_are_read() {
+    macro_rules! read {
+        ($($request:literal: $type:ty,)+) => {
+            $(for answer in answers($request) {
+                let earlier: $type = from_value(answer.clone()).expect($request);
+                assert_eq!(missing(&answer, &json!(earlier), $request), [""; 0]);
+                from_value::<$type>(with_later_fields(answer)).expect($request);
+                assert_eq!(from_value::<$type>(json!(earlier)).unwrap(), earlier);
+            })+
+        };
+    }
+    read! {
+        "GET /v1/status": Status,
+        "GET /v1/hash": HashAt,
+        "GET /v1/limits": LimitsInfo,
+        "GET /v1/members": Vec<MemberStatus>,
+        "POST /v1/members": Invitation,
+        "GET /v1/sessions": SessionPage,
+        "GET /v1/sessions/none": ApiError,
+        "GET /v1/modules": ModuleOverview,
+        "GET /v1/modules/log": ModuleLines,
+        "POST /v1/modules": UploadedModuleInfo,
+        "POST /v1/modules/$HASH/activate": ActivatedModuleInfo,
+        "POST /v1/modules/dry-run": DryRunReport,
+        "POST /v1/snapshots": SnapshotInfo,
+    }
+    assert_eq!(from_value::<Role>(json!("witness")).unwrap(), Role::Unknown);
+}
+
+#[test]
+fn optional_fields_have_both_names() {
+    let mut status = answers("GET /v1/status").remove(0);
+    let check = json!({ "index": "7", "outcome": "agrees" });
+    status["checkpoint"] = check.clone();
+    let status = json!(from_value::<Status>(status).unwrap());
+    assert_eq!([&status["checkpoint"], &status["consistency-check"]], [&check; 2]);
+
+    let mut report = answers("POST /v1/modules/dry-run").remove(0);
+    report["replay"]["stopped-because"] = "why".into();
+    let replay = &json!(from_value::<DryRunReport>(report).unwrap())["replay"];
+    assert_eq!([&replay["cut"], &replay["stopped-because"]], ["why"; 2]);
+}
+
+#[test]
+fn requests_leave_out_their_defaults() {
+    assert_eq!(json!(ActivationOptions::default()), json!({}));
+    assert_eq!(json!(NewMember::default()), json!({}));
+}
