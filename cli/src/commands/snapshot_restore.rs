@@ -1,10 +1,10 @@
 //! `quorate snapshot restore`: begins a new cluster with a snapshot.
 
 use std::error::Error;
-use std::fs::File;
+use std::io::{self, Read};
 use std::sync::Arc;
 
-use quorate_core::snapshot::SeekableSource;
+use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource, checked_payload};
 use quorate_node::admin::hex;
 use quorate_node::error_chain::ErrorChain;
 use quorate_node::node::fork::{self, ForkError};
@@ -16,6 +16,7 @@ use super::repair_quorum::NEXT_STEPS;
 use super::serve::driver;
 use crate::args::{GlobalArgs, SnapshotRestoreArgs};
 use crate::error::{CliError, Slug};
+use crate::input;
 use crate::output::{Exit, print_result};
 use crate::progress::Progress;
 
@@ -40,19 +41,29 @@ pub(crate) async fn run(
 ) -> Result<Exit, Box<CliError>> {
     let config = read(&args.source, None)?.config;
     let data_dir = &config.node.data_dir;
-    let file = args.file.display();
-    let snapshot = File::open(&args.file);
+    let file = input::name(&args.file);
+    let snapshot = input::open(&args.file).and_then(SnapshotStream::new);
     let snapshot =
         snapshot.map_err(|error| CliError::input(format!("cannot read {file}: {error}")))?;
     let refused = |slug, error: &dyn Error| {
         let text = format!("cannot restore {file}: {}", ErrorChain(error));
         CliError::new(Exit::REFUSED, slug, text)
     };
+    if config.cluster.peers.0.len() > 1 {
+        let text = format!("cannot restore {file}: [cluster.peers] has more than one node");
+        return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(
+            "restore on one server only, and leave only this server in [cluster.peers]. Then add the \
+             others with `quorate cluster token`",
+        ));
+    }
+    if let Some((problem, hint)) = snapshot.problem() {
+        let text = format!("cannot restore {file}: {problem}");
+        return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(hint));
+    }
     let disk = FileDisk::open(data_dir);
     let disk = disk.map_err(|error| refused(Slug::RecoveryRefused, &error))?;
     let progress = Progress::new(options);
     progress.begin(0, "restoring the snapshot");
-    let snapshot = SeekableSource(snapshot);
     let node = config.node_id().unwrap_or(1);
     let restored = fork::restore(Arc::new(disk), &driver()?, node, snapshot).await;
     progress.end();
@@ -71,6 +82,53 @@ pub(crate) async fn run(
         ended_sessions: restored.sessions,
     };
     print_result(&output, RestoreOutput::text, options)
+}
+
+/// The first bytes of compressed files, and the program that made them.
+const COMPRESSORS: [(&[u8], &str); 4] =
+    [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
+
+/// A snapshot that is read once, from its start to its end, so that it can come from a pipe.
+struct SnapshotStream {
+    reader: Box<dyn Read>,
+    next_chunk: Vec<u8>,
+}
+
+impl SnapshotStream {
+    fn new(reader: Box<dyn Read>) -> io::Result<Self> {
+        let mut stream = Self { reader, next_chunk: Vec::new() };
+        stream.advance()?;
+        Ok(stream)
+    }
+
+    /// Returns the next chunk, and reads the one after it.
+    fn advance(&mut self) -> io::Result<Vec<u8>> {
+        let mut chunk = Vec::new();
+        self.reader.by_ref().take(CHUNK_BYTES_MAX as u64).read_to_end(&mut chunk)?;
+        Ok(std::mem::replace(&mut self.next_chunk, chunk))
+    }
+
+    /// Returns the problem and a hint if the first chunk is not that of a snapshot.
+    fn problem(&self) -> Option<(String, String)> {
+        let chunk = &self.next_chunk;
+        if checked_payload(0, chunk).is_some() {
+            return None;
+        }
+        if let Some((_, program)) = COMPRESSORS.iter().find(|(magic, _)| chunk.starts_with(magic)) {
+            let hint = format!("run `{program} -dc FILE | quorate snapshot restore - --config ...`");
+            return Some((format!("it is compressed with {program}"), hint));
+        }
+        let problem =
+            if chunk.is_empty() { "it is empty" } else { "it is damaged, or is not a snapshot" };
+        Some((problem.to_owned(), "`quorate snapshot save` writes a snapshot".to_owned()))
+    }
+}
+
+impl SnapshotSource for SnapshotStream {
+    /// A restore asks for each chunk once, in order. The hash of a chunk covers its number.
+    fn chunk(&mut self, _number: u64) -> io::Result<Option<Vec<u8>>> {
+        Ok(Some(self.advance()?).filter(|chunk| !chunk.is_empty()))
+    }
 }
 
 impl RestoreOutput {

@@ -118,6 +118,8 @@ pub struct Cluster {
     /// The nodes that form the cluster, including this one, with their addresses for other nodes.
     /// If members have moved, the others look for them at these addresses.
     pub peers: Peers,
+    /// Allows a node without data and without an invitation to form a new cluster.
+    pub form: bool,
     /// An invitation to a running cluster. Ignored once the node has data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub join: Option<JoinToken>,
@@ -154,12 +156,14 @@ pub struct Gateway {
 }
 
 /// Table `[http]`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Http {
     /// Origins whose web pages may use `listen.http`, such as `https://shop.example`. An origin without a
     /// port stands for all its ports.
     pub origins: Vec<String>,
+    /// Open streams. Further ones get the status 503. 0 to 1 000 000.
+    pub streams_max: u32,
 }
 
 /// Table `[genesis]`.
@@ -215,6 +219,11 @@ impl Config {
         self.node.id.or_else(|| self.cluster.join.as_ref().map(|token| token.node))
     }
 
+    /// Returns true if the data directory belongs to a node already.
+    pub fn has_data(&self) -> bool {
+        self.node.data_dir.join(quorate_storage::log::FILE).exists()
+    }
+
     /// Returns the configured name, or `node-<id>`.
     pub fn node_name(&self, id: u64) -> String {
         self.node.name.clone().unwrap_or_else(|| format!("node-{id}"))
@@ -268,7 +277,7 @@ impl Default for Listen {
 impl Default for Cluster {
     fn default() -> Self {
         let alone = BTreeMap::from([(1, Endpoint::from(loopback(7401)))]);
-        Self { name: "dev".to_owned(), peers: Peers(alone), join: None }
+        Self { name: "dev".to_owned(), peers: Peers(alone), form: true, join: None }
     }
 }
 
@@ -293,6 +302,12 @@ impl Default for Gateway {
             queued_bytes_per_connection: Size::mib(8),
             accept_version_1: false,
         }
+    }
+}
+
+impl Default for Http {
+    fn default() -> Self {
+        Self { origins: Vec::new(), streams_max: 4096 }
     }
 }
 

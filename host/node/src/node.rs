@@ -37,6 +37,7 @@ use crate::identity::{IdentityError, NodeIdentity};
 use crate::modules::ModuleLog;
 
 pub mod admin;
+pub mod check;
 mod consistency_checker;
 mod contact;
 mod context;
@@ -60,6 +61,7 @@ mod stale_data_check;
 mod stores;
 
 use admin::{AdminState, HttpServer};
+use descriptors::ConnectionLimits;
 use leader_proxy::LeaderProxy;
 use module_log_limiter::ModuleLogLimiter;
 use raft_group::{Environment, RaftGroup, Settings, Timing, Tuning};
@@ -92,6 +94,8 @@ pub struct Node {
     health: Option<HttpServer>,
     /// Serves programs in any language.
     http: Option<HttpServer>,
+    /// Ends the streams and waiting requests of the HTTP API.
+    stop_http: watch::Sender<bool>,
     client_socket: ZmtpClientSocket,
     stop: watch::Sender<bool>,
     tasks: Vec<TaskHandle>,
@@ -172,7 +176,7 @@ impl Node {
         }
         let genesis = Arc::new(genesis(&config, &engine));
         let data_dir = config.node.data_dir.clone();
-        if !data_dir.join(stores::LOG_FILE).exists() && config.cluster.join.is_none() {
+        if !config.has_data() && config.cluster.join.is_none() {
             // Do not create a data directory if its first module cannot be used.
             genesis.check().map_err(raft_group::Error::from)?;
         }
@@ -204,10 +208,11 @@ impl Node {
         let proxy = config.listen.leader_proxy.map(|address| LeaderProxy::bind(address.0));
         let proxy = proxy.transpose();
         let proxy = proxy.map_err(|error| StartError::bind("the leader proxy", error))?;
+        let connections = ConnectionLimits::reserve(&config);
         let (zmtp_server, connection_events) =
-            bind_clients(&config, &driver, security, proxy.is_some())?;
+            bind_clients(&config, &driver, security, connections.clients)?;
         let client_address = zmtp_server.local_address();
-        let client_socket = ZmtpClientSocket::new(zmtp_server);
+        let client_socket = ZmtpClientSocket::new(zmtp_server.clone());
 
         // The admin API starts first, so that operators can follow a long replay of the log.
         let metrics = Arc::new(Metrics::new());
@@ -240,8 +245,9 @@ impl Node {
         };
 
         let (stop, stopping) = watch::channel(false);
-        let api = match config.listen.http {
-            Some(address) => {
+        let stop_http = watch::Sender::new(false);
+        let api = match config.listen.http.zip(connections.http) {
+            Some((address, limits)) => {
                 let options = ApiOptions {
                     address,
                     own_name: own_name.host().to_owned(),
@@ -252,7 +258,9 @@ impl Node {
                     },
                     // Programs on this server, such as a proxy, need no encryption.
                     tls: tls.clone().filter(|_| !address.ip().is_loopback()),
-                    stopping: stopping.clone(),
+                    limits,
+                    metrics: Arc::clone(&metrics),
+                    stopping: stop_http.subscribe(),
                 };
                 let serving = quorate_http::serve(options, driver.clone()).await;
                 let named = |error| StartError::bind("HTTP clients", format!("{address}: {error}"));
@@ -299,9 +307,11 @@ impl Node {
         });
 
         let caller_with = move |key: &PublicKey| curve.as_ref()?.borrow().caller(key);
+        let forwarding =
+            zmtp_client_socket::forward(zmtp_server, connection_events, events, caller_with);
         let mut tasks = vec![
             serving,
-            driver.task(zmtp_client_socket::forward(connection_events, events, caller_with)),
+            driver.task(forwarding),
             driver.task(tick_epochs(driver.clone(), engine, stopping.clone())),
         ];
         if let Some(proxy) = proxy {
@@ -318,6 +328,7 @@ impl Node {
             admin,
             health,
             http,
+            stop_http,
             client_socket,
             stop,
             tasks,
@@ -356,8 +367,8 @@ impl Node {
         Box::pin(self.group.failure().ready_to_exit())
     }
 
-    /// Transfers leadership, tells the clients, flushes the data and closes the files, within a
-    /// limited time.
+    /// Answers the HTTP requests that were accepted, transfers leadership, tells the clients, flushes the
+    /// data and closes the files, within a limited time.
     ///
     /// # Errors
     /// See [`RaftGroup::stop`].
@@ -366,6 +377,11 @@ impl Node {
     }
 
     async fn close(self) -> Result<(), Fault> {
+        // HTTP requests need the gateway and the data until they are answered.
+        self.stop_http.send_replace(true);
+        if let Some(server) = self.http {
+            server.shutdown().await;
+        }
         self.group.transfer_leadership(TRANSFER_TIME_MAX).await;
         self.group.gateway().stop();
         // The last messages to clients must be queued before the listener closes.
@@ -378,7 +394,7 @@ impl Node {
             task.ended().await;
         }
         self.admin.shutdown().await;
-        for server in self.health.into_iter().chain(self.http) {
+        if let Some(server) = self.health {
             server.shutdown().await;
         }
         stopped
@@ -390,16 +406,12 @@ fn bind_clients(
     config: &Config,
     driver: &Driver,
     security: watch::Receiver<Arc<ServerSecurity>>,
-    has_proxy: bool,
+    connections: usize,
 ) -> Result<(ZmtpServer, mpsc::Receiver<ConnectionEvent>), StartError> {
-    let proxied_max = if has_proxy { leader_proxy::CONNECTIONS_MAX } else { 0 };
-    // A stream of the HTTP API has a connection to the leader, too.
-    let streams_max = if config.listen.http.is_some() { quorate_http::CONNECTIONS_MAX } else { 0 };
-    let configured = config.gateway.connections_max as usize;
     let outbound_bytes = config.gateway.queued_bytes_per_connection.get() as usize;
     let defaults = quorate_zmtp::Config::default();
     let options = quorate_zmtp::Config {
-        connections: descriptors::client_connections_max(configured, proxied_max + streams_max),
+        connections,
         outbound_bytes,
         outbound_bytes_total: defaults.outbound_bytes_total.max(outbound_bytes),
         ..defaults
@@ -553,6 +565,7 @@ fn settings(
         member,
         peers: peers.iter().map(|(id, endpoint)| (*id, endpoint.0.to_string())).collect(),
         join: config.cluster.join.clone(),
+        may_form: config.cluster.form,
         timing,
         log_keep_bytes: config.raft.log_keep.get(),
         reserve_bytes: RESERVE_BYTES,

@@ -13,6 +13,7 @@ use super::types::{Member, NodeId};
 
 pub mod acknowledged;
 pub mod announced;
+pub mod other_cluster;
 pub mod peer_client;
 pub mod peer_server;
 pub mod tcp;

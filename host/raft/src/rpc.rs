@@ -77,7 +77,7 @@ pub enum Kind {
     SnapshotInstall = 8,
     /// Asks for the identity of a node. Needs neither a cluster nor an incarnation.
     Introduce = 9,
-    /// Tells the addresses of the caller, which has moved.
+    /// Tells the addresses of the caller.
     Announce = 10,
     /// Asks to join the cluster. Comes from a node that is no member yet.
     Join = 11,

@@ -209,7 +209,7 @@ impl Cluster {
                 self.trace.event(name, format_args!("needs another token: {reason}"));
                 self.nodes.remove(&id);
             }
-            Some(Error::Removed(_)) => {
+            Some(Error::Removed) => {
                 self.trace.event(name, "was removed");
                 self.invariants.node_removed(id);
                 self.nodes.remove(&id);
@@ -232,7 +232,7 @@ impl Cluster {
         let (driver, _, _, started) = self.start_on(id, disk, START_TIME).await;
         match &started {
             Some(Err(Error::RunsElsewhere { node, .. })) if *node == id => {}
-            Some(Err(Error::Removed(_))) => {}
+            Some(Err(Error::Removed)) => {}
             Some(Err(error)) => {
                 self.trace
                     .violation(format!("the copy of {name} fails with another error: {error}"));

@@ -29,6 +29,7 @@ pub(super) fn violations(config: &Config) -> Vec<Violation> {
     cluster(config, &mut check);
     raft(config, &mut check);
     gateway(config, &mut check);
+    check.within("http.streams-max", config.http.streams_max, 0, 1_000_000);
     genesis(config, &mut check);
     check.0
 }
@@ -144,8 +145,8 @@ fn cluster(config: &Config, check: &mut Check) {
     check.length("cluster.name", &cluster.name, 64);
     let peers = &cluster.peers.0;
     let id = config.node_id().unwrap_or(1);
-    if config.cluster.join.is_some() {
-        // The node takes its id and the members from the token.
+    if config.cluster.join.is_some() || config.has_data() {
+        // The node knows its members from the token, or from its data.
     } else if peers.is_empty() {
         let message = "cluster.peers is empty".to_owned();
         let hint = "name every founding node, this one included: 1 = \"tcp://127.0.0.1:7401\"";

@@ -1,104 +1,116 @@
-//! Keeps in touch with the other members.
+//! Keeps in touch with the other members, whoever leads.
 //!
-//! A node that has moved tells them its new addresses, until the membership has them. A node that was
-//! removed hears nothing more from the leader, so it asks.
+//! A node always tells the others its addresses, because its own copy of the membership may be old. Their
+//! answers show if it was removed, if it has a twin, and if another cluster uses the addresses of this one.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_core::state::Fault;
 use quorate_raft::network::announced::AnnouncedAddresses;
-use quorate_raft::network::peer_client::{announce, introduce};
-use quorate_raft::types::{Member, NodeId};
+use quorate_raft::network::other_cluster::Sighting;
+use quorate_raft::network::peer_client::announce;
+use quorate_raft::types::Member;
 
 use super::context::NodeContext;
+use super::raft_group::Error;
+use super::stale_data_check::{self, Addresses, Answers};
 
 const PAUSE: Duration = Duration::from_secs(1);
-/// Number of rounds after which a node asks if it was removed.
-const ROUNDS_PER_QUESTION: u32 = 10;
 /// Time for the answer of a member.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Contact {
-    pub(super) node: NodeContext,
-    pub(super) announced: AnnouncedAddresses,
-}
-
-/// The fault of a node that was removed from its cluster.
-pub(super) fn removed() -> Fault {
-    Fault::for_operator(
-        "this node was removed from the cluster. To use the server again, start it with an empty data \
-         directory and a token of `quorate cluster token`",
-    )
+    node: NodeContext,
+    announced: AnnouncedAddresses,
+    /// Other addresses that this node has had in the membership. A twin would run there.
+    former_addresses: Addresses,
 }
 
 impl Contact {
-    pub(super) async fn run(self) {
+    pub(super) fn new(node: NodeContext, announced: AnnouncedAddresses) -> Self {
+        Self { node, announced, former_addresses: Addresses::new() }
+    }
+
+    pub(super) async fn run(mut self) {
         loop {
-            for _ in 0..ROUNDS_PER_QUESTION {
+            if self.node.local_node.cluster() == [0; 16] {
                 self.node.driver.sleep(PAUSE).await;
-                self.announce_addresses().await;
-            }
-            if self.is_removed().await {
-                return self.node.failure.set(removed());
+            } else if let Err(error) = self.round().await {
+                return self.node.failure.set(Fault::for_operator(error.to_string()));
             }
         }
     }
 
-    /// Tells all members the addresses of this node, if the membership has other ones.
-    async fn announce_addresses(&self) {
-        let NodeContext { local_node, transport, settings, driver, .. } = &self.node;
-        let incarnation = local_node.name().incarnation;
-        let own = Member { incarnation, ..settings.member.clone() };
-        let members = self.node.consensus.members();
-        let known = members.get(&self.node.id());
-        if known.is_none_or(|known| *known == own || known.incarnation != incarnation) {
-            return;
+    async fn round(&mut self) -> Result<(), Error> {
+        let mut answers = self.ask_members().await;
+        let NodeContext { local_node, settings, driver, log, .. } = &self.node;
+        let (own, cluster) = (local_node.name(), local_node.cluster());
+        // This process may have several addresses.
+        answers.retain(|_, answer| answer.name != own || answer.client != settings.member.client);
+        self.announce(&answers).await;
+        for (member, Member { raft: address, .. }) in self.node.consensus.members() {
+            if answers.get(&address).is_some_and(|it| ![[0; 16], cluster].contains(&it.cluster)) {
+                self.node.other_cluster.seen(Sighting::Answered { member, address }, driver.now());
+            }
         }
+        // The log may take a moment to show a snapshot that this node has acknowledged.
+        driver.sleep(PAUSE).await;
+        stale_data_check::check(local_node, stale_data_check::log_end(log), &answers)
+    }
+
+    /// Asks all members. Also tries the addresses in the configuration, unless all members answer.
+    async fn ask_members(&mut self) -> Answers {
+        let NodeContext { local_node, settings, consensus, .. } = &self.node;
+        let mut members = consensus.members();
+        if let Some(known) = members.remove(&self.node.id()).filter(|it| !it.raft.is_empty()) {
+            self.former_addresses.insert(known.raft, self.node.id());
+        }
+        let mut addresses = self.former_addresses.clone();
+        for (node, member) in &members {
+            let newest = self.announced.newest(*node, member);
+            addresses.extend([(newest.raft, *node), (member.raft.clone(), *node)]);
+        }
+        addresses.remove(&settings.member.raft);
+        let mut others = stale_data_check::configured_addresses(settings);
+        others.retain(|address, _| !addresses.contains_key(address));
+        others.remove(&settings.member.raft);
+        let mut answers = self.ask(addresses).await;
+        let has_answered = |node| {
+            let mut answers = answers.values();
+            answers.any(|answer| answer.cluster == local_node.cluster() && answer.name.node == node)
+        };
+        // A node that has just joined knows no members.
+        if !members.keys().copied().all(has_answered) || consensus.members().is_empty() {
+            answers.extend(self.ask(others).await);
+        }
+        answers
+    }
+
+    async fn ask(&self, addresses: Addresses) -> Answers {
+        let NodeContext { local_node, transport, driver, .. } = &self.node;
+        stale_data_check::ask(driver, local_node, &**transport, addresses, ANSWER_TIME_MAX).await
+    }
+
+    /// Tells the addresses of this node to the members that have answered.
+    async fn announce(&self, answers: &Answers) {
+        let NodeContext { local_node, transport, settings, driver, .. } = &self.node;
+        let own = Member { incarnation: local_node.name().incarnation, ..settings.member.clone() };
         // This node may be the leader.
-        self.announced.heard(self.node.id(), own.clone());
-        join_all(self.others().iter().map(|(node, member, address)| {
-            let own = &own;
-            async move {
-                let told = announce(local_node, &**transport, (*node, member), address, own);
-                tokio::select! {
-                    told = told => if let Err(error) = told {
-                        tracing::debug!(node, address, error, "did not hear the new addresses");
-                    },
-                    () = driver.sleep(ANSWER_TIME_MAX) => {}
+        self.announced.heard(self.node.id(), own.clone(), driver.now());
+        let members = answers.iter().filter(|(_, answer)| {
+            answer.cluster == local_node.cluster() && answer.name.node != self.node.id()
+        });
+        join_all(members.map(async |(address, answer)| {
+            tokio::select! {
+                told = announce(local_node, &**transport, answer.name, address, &own) => {
+                    if let Err(error) = told {
+                        tracing::debug!(address, error, "a member did not take the addresses");
+                    }
                 }
+                () = driver.sleep(ANSWER_TIME_MAX) => {}
             }
         }))
         .await;
-    }
-
-    /// Returns the other members with each address at which they may be. They may have moved, too.
-    fn others(&self) -> Vec<(NodeId, Member, String)> {
-        let mut members = self.node.consensus.members();
-        members.remove(&self.node.id());
-        let with_addresses = members.into_iter().flat_map(|(node, member)| {
-            let newest = self.announced.newest(node, &member).raft;
-            let configured = self.node.settings.peers.get(&node).cloned();
-            let addresses = [newest, member.raft.clone()].into_iter().chain(configured);
-            let addresses: BTreeSet<String> = addresses.collect();
-            addresses.into_iter().map(move |address| (node, member.clone(), address))
-        });
-        with_addresses.collect()
-    }
-
-    /// Returns true if a member knows that this node was removed.
-    async fn is_removed(&self) -> bool {
-        let NodeContext { local_node, transport, driver, .. } = &self.node;
-        let others = self.others();
-        let answers = others.iter().map(async |(node, _, address)| {
-            tokio::select! {
-                answer = introduce(local_node, &**transport, *node, address) => answer.ok(),
-                () = driver.sleep(ANSWER_TIME_MAX) => None,
-            }
-        });
-        let cluster = local_node.cluster();
-        let mut answers = join_all(answers).await.into_iter().flatten();
-        answers.any(|answer| answer.cluster == cluster && answer.is_removed)
     }
 }

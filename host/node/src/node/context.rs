@@ -6,6 +6,7 @@ use quorate_core::module::Modules;
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::Transport;
+use quorate_raft::network::other_cluster::OtherCluster;
 use quorate_raft::types::NodeId;
 use quorate_raft::{Consensus, NodeFailure};
 use quorate_runtime::drive::Driver;
@@ -31,6 +32,7 @@ pub(super) struct NodeContext {
     pub(super) consensus: Consensus,
     pub(super) modules: Arc<dyn Modules>,
     pub(super) local_node: LocalNode,
+    pub(super) other_cluster: OtherCluster,
     pub(super) transport: Arc<dyn Transport>,
     pub(super) apply_status: Arc<ApplyStatus>,
     pub(super) metrics: Arc<Metrics>,

@@ -22,10 +22,10 @@ use quorate_runtime::metrics::Metrics;
 use quorate_storage::disk::Disk;
 use quorate_storage::log::{EntryKind, ExpectedIdentity, LogEntry, LogStore};
 use quorate_storage::state::{self, ReceiveError, StateStore};
-use quorate_storage::{Identity, LogPosition};
+use quorate_storage::{Identity, LogPosition, marker_file};
 
 use super::raft_group::{self, Tuning};
-use super::stores;
+use super::stores::{self, RESTORING_FILE};
 use crate::text::rfc3339;
 
 /// A stopped node of a cluster that has lost the majority of its nodes.
@@ -83,6 +83,7 @@ impl Survivor {
     /// # Errors
     /// See [`ForkError`].
     pub async fn inspect(disk: Arc<dyn Disk>, driver: Driver) -> Result<Self, ForkError> {
+        stores::check_markers(&*disk)?;
         let (log, state) = open(&driver, &disk, &ExpectedIdentity::Existing).await?;
         let survivor = Self::read(&log, &state, disk, driver);
         close(log, state).await;
@@ -134,26 +135,38 @@ impl Survivor {
     }
 }
 
-/// Restores a snapshot to an empty data directory, as the only member of a new cluster.
+/// Restores a snapshot to an empty data directory, as the only member of a new cluster. Until this has
+/// succeeded, a marker keeps a node from starting there, and allows another attempt.
 ///
 /// # Errors
-/// See [`ForkError`]. The directory is then empty again.
+/// See [`ForkError`].
 pub async fn restore(
     disk: Arc<dyn Disk>,
     driver: &Driver,
     node: NodeId,
     snapshot: impl SnapshotSource,
 ) -> Result<RestoredSnapshot, ForkError> {
-    if !disk.list()?.is_empty() {
+    // The marker is written under a temporary name first.
+    let names = disk.list()?;
+    let is_empty = names.iter().all(|name| name.starts_with(RESTORING_FILE));
+    if !is_empty && !disk.exists(RESTORING_FILE)? {
         return Err(ForkError::NotEmpty);
     }
+    marker_file::write(&*disk, RESTORING_FILE, "")?;
+    remove_attempt(&*disk)?;
     let restored = restore_files(&disk, driver, node, snapshot).await;
-    if restored.is_err() {
-        for name in disk.list()? {
-            disk.remove(&name)?;
-        }
+    if restored.is_ok() {
+        disk.remove(RESTORING_FILE)?
+    } else {
+        remove_attempt(&*disk)?
     }
     restored
+}
+
+/// Removes all files but the marker.
+fn remove_attempt(disk: &dyn Disk) -> io::Result<()> {
+    let names = disk.list()?;
+    names.iter().filter(|name| *name != RESTORING_FILE).try_for_each(|name| disk.remove(name))
 }
 
 async fn restore_files(
@@ -177,8 +190,6 @@ async fn restore_files(
     let missing_plan = missing_plan(&*view, cluster, &members)?;
     drop(view);
 
-    // Write the log first. If this is interrupted, the node does not start, because the state lacks
-    // the purged entries.
     log.set_purge_floor(last.index).await?;
     log.purge(last).await?;
     let membership = begin_log(driver, &log, last, missing_plan).await?;

@@ -2,20 +2,29 @@
 //!
 //! Each node asks the others, until all of them have answered and none belongs to a cluster. Then
 //! the node with the lowest id initialises Raft with all of them as members.
+//!
+//! A node that is alone in its configuration has nobody to ask. Its cluster may have grown since, and the
+//! node may have lost its data. So it first listens for calls of such a cluster, and stops at any later one.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::state::Fault;
 use quorate_raft::network::peer_client::introduce;
 use quorate_raft::rpc::Introduction;
 use quorate_raft::types::{Member, NodeId};
+use quorate_storage::marker_file;
 
 use super::context::NodeContext;
+use super::stores::{SECOND_CLUSTER, SECOND_CLUSTER_FILE};
 
 /// Pause between two rounds of questions.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
+/// Time beyond the election timeout for which a single node listens before it forms a cluster.
+const LISTENING_MARGIN: Duration = Duration::from_millis(500);
 /// The log says once in so many rounds why there is no cluster.
 const ROUNDS_PER_LOG_LINE: u32 = 25;
 
@@ -43,8 +52,41 @@ impl fmt::Display for Obstacle {
 }
 
 impl Formation {
-    /// Returns when this node belongs to a cluster.
     pub(super) async fn run(self) {
+        let NodeContext { settings, driver, local_node, other_cluster, .. } = &self.node;
+        if settings.peers.len() > 1 || local_node.cluster() != [0; 16] {
+            return self.form().await;
+        }
+        // A cluster calls all its members within one election timeout, with or without a leader.
+        let listens_until = driver.now() + settings.timing.election_max + LISTENING_MARGIN;
+        let mut has_formed = false;
+        // Once others have joined, this cluster is no accident.
+        while self.node.consensus.members().len() <= 1 {
+            if other_cluster.ever().is_some() {
+                return self.give_up(has_formed).await;
+            }
+            if !has_formed && driver.now() >= listens_until {
+                self.form().await;
+                has_formed = true;
+            }
+            driver.sleep(ROUND_PAUSE).await;
+        }
+    }
+
+    /// Stops this node, because another cluster has a member at its address.
+    async fn give_up(&self, has_formed: bool) {
+        if has_formed {
+            let disk = Arc::clone(&self.node.disk);
+            let mark = move || marker_file::write(&*disk, SECOND_CLUSTER_FILE, "");
+            if let Err(error) = self.node.driver.blocking(mark).await {
+                tracing::error!(%error, "cannot mark the data directory");
+            }
+        }
+        self.node.failure.set(Fault::for_operator(SECOND_CLUSTER));
+    }
+
+    /// Returns when this node belongs to a cluster.
+    async fn form(&self) {
         let mut rounds = 0;
         let mut last = None;
         while !self.is_formed().await {
@@ -108,6 +150,9 @@ impl Formation {
             }
             let member = self.check(*peer, address, answer);
             members.insert(*peer, member.map_err(Obstacle::Configuration)?);
+        }
+        if let Some(sighting) = self.node.other_cluster.ever() {
+            return Err(Obstacle::Configuration(format!("{sighting}: {SECOND_CLUSTER}")));
         }
         if !self.is_first() {
             let reason = "waiting for the node with the lowest id";

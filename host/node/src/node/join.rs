@@ -15,7 +15,7 @@ use super::raft_group::Error;
 use crate::config::JoinToken;
 use crate::text::{hex, unhex};
 
-/// File with the incarnation of a node that joins.
+/// File with the incarnation of a node that joins, until the log has it.
 const INCARNATION_FILE: &str = "joining";
 
 /// Pause before all members are asked again.
@@ -84,4 +84,10 @@ fn incarnation(driver: &Driver, disk: &dyn Disk) -> io::Result<[u8; 16]> {
     let new = driver.random();
     marker_file::write(disk, INCARNATION_FILE, &hex(&new))?;
     Ok(new)
+}
+
+/// Leaves the incarnation only in the log. Call this when the log exists, and before the node takes part.
+/// A node that loses its log then cannot join again as the node that has acknowledged this log.
+pub(super) fn forget_incarnation(disk: &dyn Disk) -> io::Result<()> {
+    if disk.exists(INCARNATION_FILE)? { disk.remove(INCARNATION_FILE) } else { Ok(()) }
 }

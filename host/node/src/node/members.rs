@@ -8,7 +8,7 @@ mod next_step;
 mod notes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_core::entry::Operation;
@@ -18,6 +18,7 @@ use quorate_core::state::Fault;
 use quorate_core::{levels, query};
 use quorate_raft::ProposeError;
 use quorate_raft::membership::{Membership, MembershipChange};
+use quorate_raft::network::acknowledged::Acknowledged;
 use quorate_raft::network::announced::AnnouncedAddresses;
 use quorate_raft::types::{Member, NodeId};
 use tokio::sync::watch;
@@ -35,6 +36,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub struct Members {
     pub(super) node: NodeContext,
     pub(super) announced: AnnouncedAddresses,
+    pub(super) acknowledged: Acknowledged,
+    /// The entry that this leader had committed before the last pause.
+    pub(super) committed_earlier: Arc<Mutex<Option<u64>>>,
     /// True while an operator does not want this node to lead.
     pub(super) is_drained: Arc<watch::Sender<bool>>,
 }
@@ -42,13 +46,19 @@ pub struct Members {
 impl Members {
     pub(super) async fn run(self) {
         loop {
+            let status = self.node.consensus.status();
             self.node.driver.sleep(PAUSE).await;
+            *self.committed_earlier() = status.committed_index.filter(|_| status.has_committed);
             if self.node.consensus.leadership().is_leader
                 && let Err(fault) = self.take_step().await
             {
                 return self.node.failure.set(fault);
             }
         }
+    }
+
+    fn committed_earlier(&self) -> MutexGuard<'_, Option<u64>> {
+        self.committed_earlier.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn take_step(&self) -> Result<(), Fault> {
@@ -117,11 +127,12 @@ impl Members {
 
     /// Returns the members with other addresses than those in the membership.
     fn moved(&self, membership: &Membership) -> BTreeMap<NodeId, Member> {
-        let newest = membership.members.iter().map(|(node, member)| {
-            let newest = self.announced.newest(*node, member);
-            (*node, newest)
+        let now = self.node.driver.now();
+        let moved = membership.members.iter().filter_map(|(node, member)| {
+            let announced = self.announced.recent(*node, member, now)?;
+            (announced != *member).then_some((*node, announced))
         });
-        newest.filter(|(node, newest)| membership.members.get(node) != Some(newest)).collect()
+        moved.collect()
     }
 
     pub(super) fn seen<'a>(
@@ -132,15 +143,42 @@ impl Members {
         let status = self.node.consensus.status();
         let own = self.node.id();
         let behind = status.replicated.keys().map(|node| (*node, status.missing_entries(*node)));
+        let committed = *self.committed_earlier();
+        let caught_up = status
+            .replicated
+            .iter()
+            .filter(|(_, matched)| committed.is_some() && **matched >= committed);
         Seen {
             own,
+            caught_up: caught_up.map(|(node, _)| *node).collect(),
             plan,
             voters: &membership.voters,
             members: &membership.members,
             answering: status.answering.iter().copied().chain([own]).collect(),
             behind: behind.collect(),
-            now_us: self.node.driver.wall_us(),
+            now_us: self.passed_us(),
         }
+    }
+
+    /// Returns the wall clocks of a majority of the voters in ascending order, or none if fewer are known.
+    fn clocks_us(&self) -> Vec<u64> {
+        let clocks = self.node.consensus.quorum_clocks_us(self.node.driver.wall_us());
+        let mut clocks = clocks.unwrap_or_default();
+        clocks.sort_unstable();
+        clocks
+    }
+
+    /// Returns a time that most wall clocks have passed, or 0. Tokens expire by this time, so that one wrong
+    /// clock expires none.
+    fn passed_us(&self) -> u64 {
+        let clocks = self.clocks_us();
+        clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or(0)
+    }
+
+    /// Returns the time from which a new token is valid. One slow clock does not make it earlier.
+    pub(super) fn token_start_us(&self) -> u64 {
+        let clocks = self.clocks_us();
+        clocks.get(clocks.len() / 2).copied().unwrap_or_else(|| self.node.driver.wall_us())
     }
 
     pub(super) async fn transfer_to(&self, successors: &BTreeSet<NodeId>) -> Result<(), String> {

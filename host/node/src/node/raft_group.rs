@@ -19,7 +19,8 @@ use quorate_gateway::{Gateway, GatewayDeps, GatewayHandle};
 pub use quorate_raft::Timing;
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::{Applier, ApplyLoopHandle, ApplyStatus};
-use quorate_raft::network::acknowledged::{Acknowledged, DurableLogEnd};
+use quorate_raft::network::acknowledged::DurableLogEnd;
+use quorate_raft::network::other_cluster::{OtherCluster, Sighting};
 use quorate_raft::network::peer_server::{PeerService, PeerServiceDeps};
 use quorate_raft::network::{Service, Transport};
 use quorate_raft::rpc::{Introduction, NodeName};
@@ -40,12 +41,11 @@ use super::consistency_checker::ConsistencyChecker;
 use super::contact::Contact;
 use super::context::NodeContext;
 use super::formation::Formation;
-use super::join::join;
 use super::levels::LevelUpgrader;
 use super::maintenance::{self, Maintenance};
 use super::members::Members;
 use super::replay::replay;
-use super::{elections, migration, stale_data_check, stores};
+use super::{elections, join, migration, stale_data_check, stores};
 use crate::THREAD_STACK_BYTES;
 use crate::config::JoinToken;
 use crate::error_chain::ErrorChain;
@@ -103,15 +103,22 @@ impl RaftGroup {
         let reserve = Reserve::new(Arc::clone(&disk), settings.reserve_bytes);
         reserve.look(Needs::default())?;
         let skips = Skips::open(&*disk)?;
+        stores::check_markers(&*disk)?;
         let expected = match &settings.join {
             Some(token) if !disk.exists(stores::LOG_FILE)? => {
                 let member = settings.member.clone();
-                ExpectedIdentity::Identity(join(&driver, &*disk, &*transport, token, member).await?)
+                ExpectedIdentity::Identity(
+                    join::join(&driver, &*disk, &*transport, token, member).await?,
+                )
+            }
+            None if !settings.may_form && !disk.exists(stores::LOG_FILE)? => {
+                return Err(Error::NoData);
             }
             _ => ExpectedIdentity::Node { node: settings.node, new_incarnation: driver.random() },
         };
         let (log, state) =
             stores::open(&driver, &disk, &expected, &settings.tuning, &metrics).await?;
+        join::forget_incarnation(&*disk)?;
         let identity = log.identity();
         if identity.cluster == [0; 16] {
             genesis.check()?;
@@ -138,7 +145,15 @@ impl RaftGroup {
         // Take part in the cluster.
         let name = NodeName { node: settings.node, incarnation: identity.incarnation };
         let local_node = LocalNode::new(name, identity.cluster);
-        stale_data_check::check(&driver, &log, &state, &local_node, &*transport, &settings).await?;
+        stale_data_check::check_at_start(
+            &driver,
+            &log,
+            &state,
+            &local_node,
+            &*transport,
+            &settings,
+        )
+        .await?;
         let failure = Arc::new(NodeFailure::default());
         let options = start::Options {
             cluster_name: &settings.cluster_name,
@@ -166,6 +181,7 @@ impl RaftGroup {
             consensus,
             modules,
             local_node,
+            other_cluster: OtherCluster::default(),
             transport,
             apply_status,
             metrics,
@@ -176,11 +192,14 @@ impl RaftGroup {
         let members = Members {
             node: node.clone(),
             announced: peers.announced.clone(),
+            acknowledged: peers.acknowledged,
+            committed_earlier: Arc::default(),
             is_drained: Arc::default(),
         };
         let genesis_hash = genesis.hash();
-        let peer_service = peer_service(&members, genesis_hash, peers.acknowledged, loader.clone());
+        let peer_service = peer_service(&members, genesis_hash, loader.clone());
         let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure));
+        let upgrader = LevelUpgrader { node: node.clone(), announced: peers.announced.clone() };
         let (gateway, gateway_handle, admin_requests) = Gateway::new(GatewayDeps {
             driver: driver.clone(),
             local_node: node.local_node.clone(),
@@ -189,6 +208,7 @@ impl RaftGroup {
             queries: queries.clone(),
             client_socket,
             genesis,
+            member_levels: Arc::new(upgrader.clone()),
             reserve: node.reserve.clone(),
             apply_status: Arc::clone(&node.apply_status),
             metrics: Arc::clone(&node.metrics),
@@ -216,7 +236,7 @@ impl RaftGroup {
             is_drained: members.is_drained.subscribe(),
         };
         let checker = ConsistencyChecker { node: node.clone(), gateway: gateway_handle.clone() };
-        let contact = Contact { node: node.clone(), announced: peers.announced.clone() };
+        let contact = Contact::new(node.clone(), peers.announced.clone());
         let tasks = vec![
             apply_thread,
             driver.task(loader.run()),
@@ -224,7 +244,7 @@ impl RaftGroup {
             driver.task(migration::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(elections::report_failed(node.clone(), peers.votes)),
             driver.task(checker.run()),
-            driver.task(LevelUpgrader { node: node.clone(), announced: peers.announced }.run()),
+            driver.task(upgrader.run()),
             driver.task(formation.run()),
             driver.task(members.clone().run()),
             driver.task(contact.run()),
@@ -272,6 +292,11 @@ impl RaftGroup {
 
     pub fn local_node(&self) -> &LocalNode {
         &self.node.local_node
+    }
+
+    /// Returns a recent sign that another cluster uses the addresses of this one.
+    pub fn other_cluster(&self) -> Option<Sighting> {
+        self.node.other_cluster.recent(self.node.driver.now())
     }
 
     pub fn members(&self) -> &Members {
@@ -410,12 +435,7 @@ impl RaftGroup {
     }
 }
 
-fn peer_service(
-    members: &Members,
-    genesis: [u8; 32],
-    acknowledged: Acknowledged,
-    loader: Loader,
-) -> PeerService {
+fn peer_service(members: &Members, genesis: [u8; 32], loader: Loader) -> PeerService {
     let node = &members.node;
     let settings = &node.settings;
     let adding = members.clone();
@@ -448,8 +468,9 @@ fn peer_service(
             held: DurableLogEnd::default(),
             is_removed: false,
         },
-        acknowledged,
+        acknowledged: members.acknowledged.clone(),
         announced: members.announced.clone(),
+        other_cluster: node.other_cluster.clone(),
         apply_status: Arc::clone(&node.apply_status),
         apply_lag_max: settings.tuning.apply_lag_max,
     })
@@ -469,6 +490,8 @@ pub struct Settings {
     pub peers: BTreeMap<NodeId, String>,
     /// Joins a running cluster, if the node has no data yet.
     pub join: Option<JoinToken>,
+    /// Allows a node without data and without a token to form a new cluster.
+    pub may_form: bool,
     pub timing: Timing,
     /// Log kept for followers that are behind.
     pub log_keep_bytes: u64,
@@ -577,8 +600,27 @@ pub enum Error {
     #[error("cannot join the cluster: {reason}. `quorate cluster token` makes another token")]
     NotInvited { reason: String },
     /// The cluster goes on without this node.
-    #[error(transparent)]
-    Removed(Fault),
+    #[error(
+        "this node was removed from the cluster. To use the server again, start it with an empty data \
+         directory and a token of `quorate cluster token`"
+    )]
+    Removed,
+    /// A member has begun a new cluster with its data.
+    #[error(
+        "`quorate repair quorum` has made node {node} the first node of another cluster, which replaces \
+         this one. To add this server to it, start it with an empty data directory and a token of \
+         `quorate cluster token`. If the repair was a mistake, stop node {node} and start this node again"
+    )]
+    Superseded { node: NodeId },
+    /// The data directory is empty, and the node may not form a cluster.
+    #[error(
+        "the data directory is empty, and cluster.form is false. Put the data directory back, or start \
+         this server with a token of `quorate cluster token --replaces`"
+    )]
+    NoData,
+    /// An earlier process has left a marker that this data directory must not be used.
+    #[error("{0}")]
+    Marked(&'static str),
     #[error("cannot apply the committed entries of the log: {0}")]
     Replay(Fault),
     #[error("cannot start consensus: {0}")]
@@ -598,7 +640,10 @@ impl Error {
             | Self::OlderCopy { .. }
             | Self::RunsElsewhere { .. }
             | Self::NotInvited { .. }
-            | Self::Removed(_) => true,
+            | Self::Superseded { .. }
+            | Self::NoData
+            | Self::Marked(_)
+            | Self::Removed => true,
             Self::Log(error) => matches!(
                 error,
                 log::Error::Damaged { .. }

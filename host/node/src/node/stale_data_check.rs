@@ -1,31 +1,97 @@
-//! Detects a data directory that is a copy, before the node takes part in the cluster.
+//! Detects that a node must not take part in its cluster, from the answers of the other nodes.
 //!
-//! A copy has the identity of the original node. If both voted, they could elect a leader without a
-//! majority. An old copy that replaces the original has forgotten votes and log entries.
+//! A copy of a data directory has the identity of the original node. If both voted, they could elect a
+//! leader without a majority. An old copy that replaces the original has forgotten votes and log entries.
+//! A node checks this before it takes part, and again and again while it runs.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_core::query;
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine;
 use quorate_raft::network::Transport;
 use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::network::peer_client::introduce;
+use quorate_raft::rpc::{Introduction, NodeName};
+use quorate_raft::types::{Member, NodeId};
 use quorate_runtime::drive::Driver;
 use quorate_storage::log::LogStore;
 use quorate_storage::state::StateStore;
 
-use super::contact::removed;
 use super::raft_group::{Error, Settings};
 
-/// Asks all members about this node, also at the addresses of the configuration, because they may have
-/// moved. Ignores members that do not answer.
+/// Addresses of nodes, with the id that the node there should have. 0 stands for any id.
+pub(super) type Addresses = BTreeMap<String, NodeId>;
+/// The answer of the node at each address.
+pub(super) type Answers = BTreeMap<String, Introduction>;
+
+/// Returns the addresses in the configuration. Members may be there after they have moved.
+pub(super) fn configured_addresses(settings: &Settings) -> Addresses {
+    let invited_by = settings.join.iter().flat_map(|token| &token.members);
+    let addresses = invited_by.map(ToString::to_string).chain(settings.peers.values().cloned());
+    addresses.map(|address| (address, 0)).collect()
+}
+
+/// Asks the node at each address about itself and about this node. Ignores those that do not answer in time.
+pub(super) async fn ask(
+    driver: &Driver,
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    addresses: Addresses,
+    time_max: Duration,
+) -> Answers {
+    let answers = addresses.into_iter().map(async |(address, node)| {
+        let answer = tokio::select! {
+            answer = introduce(local_node, transport, node, &address) => answer.ok()?,
+            () = driver.sleep(time_max) => return None,
+        };
+        Some((address, answer))
+    });
+    join_all(answers).await.into_iter().flatten().collect()
+}
+
+/// Returns the end of the log that this node has now.
+pub(super) fn log_end(log: &LogStore) -> DurableLogEnd {
+    DurableLogEnd { term: log.vote().map_or(0, |vote| vote.term), entries: log.bounds().end }
+}
+
+/// Checks the answers of other processes.
 ///
 /// # Errors
 /// [`Error::RunsElsewhere`] if another process answers as this node. [`Error::OlderCopy`] if this
-/// node has acknowledged more to a member than its data directory contains. [`Error::Removed`] if the
-/// cluster goes on without this node.
-pub(super) async fn check(
+/// node has acknowledged more to a member than its log contains. [`Error::Removed`] if the cluster goes
+/// on without this node.
+pub(super) fn check(
+    local_node: &LocalNode,
+    found: DurableLogEnd,
+    answers: &Answers,
+) -> Result<(), Error> {
+    // If this data was moved to a new cluster, the original may still run in the old one.
+    let answers = answers.values().filter(|answer| answer.cluster == local_node.cluster());
+    // Look for another process first, because a copy of a running node is usually older, too.
+    if let Some(twin) = answers.clone().find(|answer| answer.name == local_node.name()) {
+        return Err(Error::RunsElsewhere { node: twin.name.node, address: twin.client.clone() });
+    }
+    for answer in answers {
+        if answer.is_removed {
+            return Err(Error::Removed);
+        }
+        if found.lacks(answer.held) {
+            let (peer, acknowledged) = (answer.name.node, answer.held);
+            return Err(Error::OlderCopy { peer, acknowledged, found });
+        }
+    }
+    Ok(())
+}
+
+/// Asks all members before this node takes part. This process cannot answer, because it refuses calls
+/// until then.
+///
+/// # Errors
+/// Those of [`check`], and [`Error::Superseded`] if a member has begun a new cluster.
+pub(super) async fn check_at_start(
     driver: &Driver,
     log: &LogStore,
     state: &StateStore,
@@ -33,38 +99,32 @@ pub(super) async fn check(
     transport: &dyn Transport,
     settings: &Settings,
 ) -> Result<(), Error> {
-    let term = log.vote().map_or(0, |vote| vote.term);
-    let found = DurableLogEnd { term, entries: log.bounds().end };
+    if local_node.cluster() == [0; 16] {
+        return Ok(());
+    }
     let membership = machine::membership(state)?;
-    let members = membership.membership().nodes();
-    let calls = members.flat_map(|(peer, member)| {
-        let addresses = [Some(&member.raft), settings.peers.get(peer)];
-        let addresses: BTreeSet<&String> = addresses.into_iter().flatten().collect();
-        addresses.into_iter().map(|address| (*peer, address))
-    });
-    let answers = join_all(calls.map(|(peer, address)| async move {
-        tokio::select! {
-            answer = introduce(local_node, transport, peer, address) => Some((peer, answer.ok()?)),
-            () = driver.sleep(settings.timing.election_min) => None,
-        }
-    }));
-    let mut answers: Vec<_> = answers.await.into_iter().flatten().collect();
-    // If this data was moved to a new cluster, the original may still run in the old one.
-    answers.retain(|(_, answer)| answer.cluster == local_node.cluster());
-    // Look for another process first, because a copy of a running node is usually older, too. This
-    // process cannot have answered: it refuses calls until it takes part.
-    if let Some((node, answer)) =
-        answers.iter().find(|(_, answer)| answer.name == local_node.name())
-    {
-        return Err(Error::RunsElsewhere { node: *node, address: answer.client.clone() });
+    let members: BTreeMap<&NodeId, &Member> = membership.membership().nodes().collect();
+    let mut addresses = configured_addresses(settings);
+    addresses.extend(members.iter().map(|(node, member)| (member.raft.clone(), **node)));
+    // The only member of a new cluster has no address yet.
+    addresses.remove("");
+    let answers = ask(driver, local_node, transport, addresses, settings.timing.election_min).await;
+    check(local_node, log_end(log), &answers)?;
+    // The state of a repaired node has the old members until it has served once.
+    let plan = query::membership_plan(&*state.view()).map_err(Error::Replay)?;
+    if plan.is_none_or(|plan| plan.cluster != local_node.cluster()) {
+        return Ok(());
     }
-    for (peer, answer) in answers {
-        if answer.is_removed {
-            return Err(Error::Removed(removed()));
-        }
-        if found.lacks(answer.held) {
-            return Err(Error::OlderCopy { peer, acknowledged: answer.held, found });
-        }
+    // Only `quorate repair quorum` takes a data directory to another cluster.
+    let has_left = |answer: &&Introduction| {
+        let NodeName { node, incarnation } = answer.name;
+        let is_member = members.get(&node).is_some_and(|member| member.incarnation == incarnation);
+        is_member
+            && node != local_node.name().node
+            && ![[0; 16], local_node.cluster()].contains(&answer.cluster)
+    };
+    match answers.values().find(has_left) {
+        Some(answer) => Err(Error::Superseded { node: answer.name.node }),
+        None => Ok(()),
     }
-    Ok(())
 }

@@ -20,6 +20,32 @@ pub(super) const STATE_FILE: &str = "state.redb";
 /// Marks a node whose data differs from that of a majority. The node does not start again.
 const DIFFERS_FILE: &str = "state.differs";
 
+/// Marks a data directory to which a snapshot is being restored.
+pub(super) const RESTORING_FILE: &str = "restoring";
+/// Marks a node that has formed a cluster at the address of a member of another one.
+pub(super) const SECOND_CLUSTER_FILE: &str = "second-cluster";
+
+/// The reason why a node with [`SECOND_CLUSTER_FILE`] does not run.
+pub(super) const SECOND_CLUSTER: &str = "this node began with an empty data directory, but a running \
+    cluster has a member at its address. Put the data directory of this member back, or start this server \
+    with an empty one and a token of `quorate cluster token --replaces`";
+
+/// Refuses a data directory that a node must not start with.
+///
+/// # Errors
+/// [`Error::Marked`], or any I/O error.
+pub(super) fn check_markers(disk: &dyn Disk) -> Result<(), Error> {
+    if disk.exists(RESTORING_FILE)? {
+        return Err(Error::Marked(
+            "`quorate snapshot restore` failed or was interrupted in this data directory. Run it again",
+        ));
+    }
+    if disk.exists(SECOND_CLUSTER_FILE)? {
+        return Err(Error::Marked(SECOND_CLUSTER));
+    }
+    Ok(())
+}
+
 /// Writes [`DIFFERS_FILE`]. `index` is the entry of the consistency check that found the
 /// difference.
 ///

@@ -74,7 +74,7 @@ async fn survivor_serves_alone_and_refuses_the_old_cluster() {
     assert_eq!(cluster.hosts[&2].last_entry(), last);
 }
 
-async fn save_snapshot(host: &Host) -> Vec<u8> {
+pub(crate) async fn save_snapshot(host: &Host) -> Vec<u8> {
     let snapshot = host.group.state().build_export_snapshot().await.unwrap().unwrap();
     let reader = snapshot.open().await.unwrap();
     let mut bytes = Vec::new();

@@ -15,6 +15,7 @@ mod genesis;
 mod keyed_commands;
 mod limits;
 mod logs;
+mod lost_data;
 mod members;
 mod migrations;
 mod modules;

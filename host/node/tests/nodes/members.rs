@@ -2,6 +2,7 @@
 
 use crate::memory;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use memory::{Cluster, NODES, NodeSetup, done, set, value, wait_until};
@@ -47,7 +48,7 @@ async fn a_new_node_takes_the_place_of_a_dead_one() {
     assert_eq!(client.call(3, memory::get("a")).await, value("2"));
 
     let error = cluster.try_start_node(dead, disk, |_| ()).await.unwrap_err();
-    assert!(matches!(error, Error::Removed(_)), "{error}");
+    assert!(matches!(error, Error::Removed), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -155,6 +156,23 @@ async fn a_token_is_valid_for_one_node() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_token_expires_by_the_clocks_of_a_majority() {
+    const DAY_US: i64 = 24 * 3600 * 1_000_000;
+    for (wrong_clocks, is_valid) in [(1, true), (2, false)] {
+        let mut cluster = Cluster::start().await;
+        let leader = cluster.leader().await;
+        let token = cluster.invite(None).await;
+        for node in [leader, cluster.follower(leader)].into_iter().take(wrong_clocks) {
+            cluster.hosts[&node].driver.shift_wall_clock(DAY_US);
+        }
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let (node, join) = (token.node, |setup: &mut NodeSetup| setup.settings.join = Some(token));
+        let started = cluster.try_start_node(node, MemoryDisk::new(), join).await;
+        assert_eq!(started.is_ok(), is_valid, "{started:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_id_is_never_used_again() {
     let mut cluster = Cluster::start().await;
     let removed = cluster.join(None).await;
@@ -225,6 +243,88 @@ async fn all_nodes_can_move_at_once() {
     let mut client = cluster.resume(&credentials).await;
     assert_eq!(client.call(2, memory::get("a")).await, value("1"));
     cluster.wait_until_equal().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_address_can_be_taken_back() {
+    let mut cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    let node = cluster.follower(leader);
+    let disk = cluster.stop_node(node).await;
+    start_elsewhere(&mut cluster, node, disk).await;
+    // The node announces this address, but nothing reaches it there.
+    cluster.network.remove(&moved_address(node));
+    let address =
+        |cluster: &Cluster| cluster.hosts[&leader].group.consensus().members()[&node].raft.clone();
+    wait_until("the membership has the wrong address", || address(&cluster) == moved_address(node))
+        .await;
+    let disk = cluster.stop_node(node).await;
+    cluster.start_node(node, disk).await;
+    wait_until("the membership has the right one", || address(&cluster) != moved_address(node))
+        .await;
+    cluster.wait_until_equal().await;
+}
+
+/// Nodes that have joined know no peers, but the addresses in their token.
+#[tokio::test(start_paused = true)]
+async fn all_nodes_can_move_at_once_after_replacements() {
+    let mut cluster = Cluster::start_alone().await;
+    let mut tokens = BTreeMap::new();
+    for node in [2, 3] {
+        let token = cluster.invite(None).await;
+        tokens.insert(node, token.clone());
+        let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
+        cluster.try_start_node(node, MemoryDisk::new(), join).await.unwrap();
+    }
+    cluster.wait_for_members(&[1, 2, 3]).await;
+    let mut disks = Vec::new();
+    for node in 1..=NODES {
+        disks.push((node, cluster.stop_node(node).await));
+    }
+    for (node, disk) in disks {
+        let token = tokens.get(&node).map(|token| token.to_string().replace("10.0.0.", "10.0.9."));
+        let move_away = |setup: &mut NodeSetup| {
+            setup.settings.member.raft = moved_address(node);
+            setup.settings.peers = [(node, moved_address(node))].into();
+            setup.settings.join = token.map(|token| token.parse().unwrap());
+        };
+        cluster.try_start_node(node, disk, move_away).await.unwrap();
+    }
+    let (mut client, _) = cluster.create_session().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    cluster.wait_until_equal().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_gets_no_vote_until_it_has_the_data() {
+    let mut cluster = Cluster::start_alone().await;
+    let (mut client, _) = cluster.create_session().await;
+    let new = cluster.join(Some(1)).await;
+    // The node answers heartbeats, but its disk takes no entries.
+    let hours = Duration::from_secs(3600);
+    cluster.hosts[&new].driver.slow_disk(hours..=hours);
+    for request in 1..20 {
+        assert_eq!(client.call(request, set("a", "1")).await, done());
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    assert_eq!(cluster.hosts[&1].group.consensus().membership().voters.all(), [1].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_node_stops_although_it_has_no_entry() {
+    let mut cluster = Cluster::start().await;
+    let token = cluster.invite(None).await;
+    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
+    cluster.try_start_node(4, MemoryDisk::new(), join).await.unwrap();
+    let disk = cluster.kill_node(4).await;
+    cluster.remove(4).await.unwrap();
+    cluster.wait_for_members(&[1, 2, 3]).await;
+    cluster.network.isolate(4);
+    cluster.try_start_node(4, disk, join).await.unwrap();
+    assert!(cluster.hosts[&4].group.consensus().members().is_empty());
+    cluster.network.heal();
+    let (fault, _) = cluster.fail_node(4).await;
+    assert!(fault.message.contains("removed"), "{fault}");
 }
 
 #[tokio::test(start_paused = true)]

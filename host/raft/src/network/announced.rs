@@ -1,32 +1,43 @@
-//! Addresses of members that have moved.
+//! Addresses that members announce. They are newer than those of the membership.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_runtime::drive::Instant;
 
 use super::super::types::{Member, NodeId};
 
-/// Addresses that members have announced to this node since it started. They are newer than those
-/// of the membership. Clones share them.
+/// A running member repeats its announcement several times within this time.
+const RECENT: Duration = Duration::from_secs(10);
+
+/// The last announcement of each member since this node started. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct AnnouncedAddresses(Arc<Mutex<BTreeMap<NodeId, Member>>>);
+pub struct AnnouncedAddresses(Arc<Mutex<BTreeMap<NodeId, (Member, Instant)>>>);
 
 impl AnnouncedAddresses {
-    /// Stores the addresses of a node, which repeats them until the membership has them.
-    pub fn heard(&self, node: NodeId, member: Member) {
-        let address = member.raft.clone();
-        if self.members().insert(node, member.clone()) != Some(member) {
-            tracing::info!(node, address, "a node has announced its addresses");
-        }
+    /// Stores the addresses of a node.
+    pub fn heard(&self, node: NodeId, member: Member, at: Instant) {
+        self.members().insert(node, (member, at));
     }
 
     /// Returns the newest addresses of a node. `known` has those of the membership.
     pub fn newest(&self, node: NodeId, known: &Member) -> Member {
-        let members = self.members();
-        let announced = members.get(&node).filter(|it| it.incarnation == known.incarnation);
-        announced.unwrap_or(known).clone()
+        self.last(node, known).map_or_else(|| known.clone(), |(member, _)| member)
     }
 
-    fn members(&self) -> MutexGuard<'_, BTreeMap<NodeId, Member>> {
+    /// Returns the addresses that a node has announced recently. An older announcement must not change
+    /// the membership, because this node may have missed a later one.
+    pub fn recent(&self, node: NodeId, known: &Member, now: Instant) -> Option<Member> {
+        let (member, at) = self.last(node, known)?;
+        (now.saturating_duration_since(at) <= RECENT).then_some(member)
+    }
+
+    fn last(&self, node: NodeId, known: &Member) -> Option<(Member, Instant)> {
+        self.members().get(&node).filter(|(it, _)| it.incarnation == known.incarnation).cloned()
+    }
+
+    fn members(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Member, Instant)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -488,7 +488,8 @@ impl PeerNetwork {
     }
 }
 
-/// Asks a configured peer for its identity, before there is a cluster.
+/// Asks the node at `address` for its identity, and what it knows about this one. With `node` 0, any node
+/// may answer.
 ///
 /// # Errors
 /// If there is no valid answer.
@@ -542,21 +543,20 @@ pub async fn ask_levels(
     rpc::decode_levels(&answer).map_err(|error| error.to_string())
 }
 
-/// Tells a member the addresses of this node. `address` may be newer than those of `member`.
+/// Tells the member at `address` the addresses of this node.
 ///
 /// # Errors
 /// If the member did not accept them.
 pub async fn announce(
     local_node: &LocalNode,
     transport: &dyn Transport,
-    (node, member): (NodeId, &Member),
+    to: NodeName,
     address: &str,
     own: &Member,
 ) -> Result<(), String> {
-    let to = NodeName { node, incarnation: member.incarnation };
     let frame = local_node.envelope(to, Kind::Announce).encode(&rpc::encode_announcement(own));
-    let member = Member { raft: address.to_owned(), ..member.clone() };
-    let answer = transport.link(node, &member).call(Lane::Control, frame).await;
+    let member = Member { raft: address.to_owned(), ..Member::default() };
+    let answer = transport.link(to.node, &member).call(Lane::Control, frame).await;
     answer.map(drop).map_err(|error| error.to_string())
 }
 

@@ -32,6 +32,7 @@ use super::super::timing::Timing;
 use super::super::types::{Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::Acknowledged;
 use super::announced::AnnouncedAddresses;
+use super::other_cluster::{OtherCluster, Sighting};
 use super::{Caller, Refused, Service};
 
 /// Returns how far this node has loaded a module.
@@ -63,6 +64,7 @@ pub struct PeerServiceDeps {
     pub introduction: Introduction,
     pub acknowledged: Acknowledged,
     pub announced: AnnouncedAddresses,
+    pub other_cluster: OtherCluster,
     pub apply_status: Arc<ApplyStatus>,
     /// Appends wait while this node has more committed entries to apply.
     pub apply_lag_max: u64,
@@ -133,6 +135,7 @@ impl PeerService {
     /// Refuses a call that is for another node, or whose sender does not match the membership.
     /// Accepts senders that are not in the membership, because this node may be behind.
     async fn admit(&self, envelope: &Envelope) -> Result<(), Refused> {
+        self.note_other_cluster(envelope);
         let own = self.deps.local_node.name();
         if envelope.to != own {
             return Err(refused(format!(
@@ -167,6 +170,19 @@ impl PeerService {
             return Err(refused(format!("node {} was removed", envelope.from.node)));
         }
         Ok(())
+    }
+
+    /// Records a call that another cluster has sent to one of its members.
+    fn note_other_cluster(&self, envelope: &Envelope) {
+        let local_node = &self.deps.local_node;
+        let cluster = local_node.cluster();
+        // A cluster that knows the data directory of a new node was formed with it.
+        let is_own =
+            envelope.cluster == cluster || (cluster == [0; 16] && envelope.to == local_node.name());
+        if !is_own && envelope.cluster != [0; 16] {
+            let sighting = Sighting::Called { node: envelope.from.node };
+            self.deps.other_cluster.seen(sighting, self.deps.driver.now());
+        }
     }
 
     /// Returns true if the caller was a member of this cluster and was removed. Until the membership
@@ -224,6 +240,8 @@ impl PeerService {
         match envelope.kind {
             Kind::Append => {
                 let request = rpc::decode_append(&body).map_err(refused)?;
+                let committed = request.leader_commit.as_ref().map(|id| id.index);
+                self.deps.apply_status.note_leader_commit(committed);
                 let answer = self.deps.raft.append_entries(request).await.map_err(refused)?;
                 let report = PeerReport {
                     wall_us: self.deps.driver.wall_us(),
@@ -275,7 +293,7 @@ impl PeerService {
             Kind::Announce => {
                 let member = rpc::decode_announcement(&body).map_err(refused)?;
                 let member = Member { incarnation: envelope.from.incarnation, ..member };
-                self.deps.announced.heard(envelope.from.node, member);
+                self.deps.announced.heard(envelope.from.node, member, self.deps.driver.now());
                 Ok(Bytes::new())
             }
             Kind::AppendStream | Kind::Introduce | Kind::Join => {
@@ -477,6 +495,8 @@ impl PeerService {
                 received.inc_by(body.len() as u64);
                 async move {
                     let append = rpc::decode_append(&body).map_err(refused)?;
+                    let committed = append.leader_commit.as_ref().map(|id| id.index);
+                    service.deps.apply_status.note_leader_commit(committed);
                     // The leader may need the answer to an empty append to commit earlier entries.
                     if !append.entries.is_empty() {
                         service.deps.apply_status.note_received(&append.entries);

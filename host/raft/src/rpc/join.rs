@@ -1,4 +1,4 @@
-//! The messages with which an invited node joins, and a member that has moved tells its addresses.
+//! The messages with which an invited node joins, and a member tells its addresses.
 //!
 //! ```text
 //! announcement   member: incarnation [16] | raft, client, admin and name, each with a u32 length

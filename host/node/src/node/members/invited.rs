@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use quorate_core::query;
 use quorate_raft::membership::MembershipChange;
-use quorate_raft::rpc::{JoinAnswer, JoinRequest};
+use quorate_raft::network::acknowledged::DurableLogEnd;
+use quorate_raft::rpc::{JoinAnswer, JoinRequest, NodeName};
 
 use super::Members;
 
@@ -36,14 +37,20 @@ impl Members {
         if !membership.is_committed || membership.voters.is_joint() {
             return Err("the members of the cluster are being changed".to_owned());
         }
+        let name = NodeName { node: request.node, incarnation: request.member.incarnation };
+        // Only a node without a log asks. So it must not have acknowledged anything.
+        let had_log = membership.voters.contains(request.node)
+            || self.acknowledged.by(name) != DurableLogEnd::default();
         match membership.members.get(&request.node) {
-            Some(member) if member.incarnation == request.member.incarnation => return Ok(answer),
+            Some(member) if member.incarnation == name.incarnation && !had_log => {
+                return Ok(answer);
+            }
             Some(_) => {
                 return refuse(
                     "another server has joined with this token, or this one has lost its data",
                 );
             }
-            None if planned.join_until_us < self.node.driver.wall_us() => {
+            None if planned.join_until_us < self.passed_us() => {
                 return refuse("the token has expired");
             }
             None => {}

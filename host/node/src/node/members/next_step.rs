@@ -6,7 +6,7 @@ use quorate_core::records::MembershipPlan;
 use quorate_raft::membership::{MembershipChange, Voters};
 use quorate_raft::types::{Member, NodeId};
 
-/// A node that lacks at most this many entries has caught up, and may vote.
+/// A voter that lacks more entries than this is far behind.
 pub const LAG_MAX: u64 = 1024;
 
 /// The cluster as the leader sees it.
@@ -19,6 +19,9 @@ pub(in crate::node) struct Seen<'a> {
     pub(in crate::node) members: &'a BTreeMap<NodeId, Member>,
     /// Members that answered in the last second, and the leader.
     pub(in crate::node) answering: BTreeSet<NodeId>,
+    /// Members that have all entries that were committed half a second ago. A number of entries would
+    /// say nothing about their size.
+    pub(in crate::node) caught_up: BTreeSet<NodeId>,
     /// Number of entries that each member lacks.
     pub(in crate::node) behind: BTreeMap<NodeId, u64>,
     /// Wall clock in microseconds since the Unix epoch.
@@ -40,7 +43,7 @@ impl Seen<'_> {
         self.plan.members.contains_key(&node)
             && self.members.contains_key(&node)
             && self.answering.contains(&node)
-            && self.behind.get(&node).is_some_and(|behind| *behind <= LAG_MAX)
+            && self.caught_up.contains(&node)
     }
 
     /// Returns the node that can take the place of `node` now, if there is one. Others with the same

@@ -49,7 +49,6 @@ impl Model {
 
     fn next_step(&self) -> Option<Step> {
         let voters = Voters::new(vec![self.voters.clone()]);
-        let missing = |node| if self.behind.contains(node) { LAG_MAX + 1 } else { LAG_MAX };
         let is_answering = |node: &NodeId| !self.silent.contains(node);
         next_step(&Seen {
             own: self.leader,
@@ -57,7 +56,13 @@ impl Model {
             voters: &voters,
             members: &self.members,
             answering: self.members.keys().copied().filter(is_answering).collect(),
-            behind: self.members.keys().map(|node| (*node, missing(node))).collect(),
+            caught_up: self
+                .members
+                .keys()
+                .copied()
+                .filter(|it| !self.behind.contains(it))
+                .collect(),
+            behind: BTreeMap::new(),
             now_us: 5,
         })
     }

@@ -3,7 +3,6 @@
 use quorate_core::records::PlannedMember;
 use quorate_raft::types::NodeId;
 
-use super::next_step::LAG_MAX;
 use super::next_step::Seen;
 use crate::text::rfc3339;
 
@@ -30,7 +29,7 @@ impl Seen<'_> {
         let behind = self.behind.get(&node).copied().unwrap_or(u64::MAX);
         if !self.answering.contains(&node) {
             "joins, but does not answer".to_owned()
-        } else if behind > LAG_MAX {
+        } else if !self.caught_up.contains(&node) {
             format!("copies the data, {behind} entries behind")
         } else if self.voters.contains(planned.replaces) {
             format!("replaces node {} when a majority answers", planned.replaces)
