@@ -87,6 +87,9 @@ fn describe(operation: &Operation) -> String {
         Operation::Command { header: CommandHeader { session, request, .. }, payload } => {
             format!("command {request} of session {session}, {} bytes", payload.len())
         }
+        Operation::KeyedCommand { payload, .. } => {
+            format!("command with an idempotency key, {} bytes", payload.len())
+        }
         other => format!("{other:?}").chars().take(DESCRIPTION_CHARS_MAX).collect(),
     }
 }

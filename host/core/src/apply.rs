@@ -20,7 +20,7 @@ use crate::module::{Modules, Trap};
 use crate::records::{
     ActiveModule, FeatureLevels, MembershipPlan, Migration, NotActivated, Record, StateMeta, read,
 };
-use crate::result::{EndReason, OperationResult, Refusal};
+use crate::result::{EndReason, OperationResult, Refusal, Shortage};
 use crate::state::{Fault, KeyRange, Poison, StateView, Value};
 use crate::{keys, levels};
 
@@ -156,6 +156,8 @@ struct EntryExecutor<'a> {
     seed: [u8; 16],
     meta: StateMeta,
     limits: Limits,
+    /// Core level before the entry.
+    level: u32,
     /// Set if the entry is applied by the rules of [`levels::FIRST`].
     is_first_level: bool,
     is_genesis_complete: bool,
@@ -208,6 +210,12 @@ impl From<Refusal> for EarlyExit {
     }
 }
 
+impl From<Shortage> for EarlyExit {
+    fn from(shortage: Shortage) -> Self {
+        Self::Result(OperationResult::NoRoom(shortage))
+    }
+}
+
 impl From<NotActivated> for EarlyExit {
     fn from(why: NotActivated) -> Self {
         Self::Result(OperationResult::NotActivated(why))
@@ -246,6 +254,7 @@ impl<'a> EntryExecutor<'a> {
             seed: entry.seed,
             meta,
             limits,
+            level: levels.core,
             is_first_level,
             is_genesis_complete: state.get(keys::GENESIS)?.is_some(),
             active: read(state, keys::ACTIVE_MODULE)?,
@@ -302,6 +311,7 @@ impl<'a> EntryExecutor<'a> {
             }
             Operation::Command { header, payload } => self.command(*header, payload),
             Operation::KeyedCommand { header, payload } => self.keyed_command(header, payload),
+            Operation::ExpireKeys { minutes } => self.expire_keys(*minutes),
             Operation::Void(header) => self.void(*header),
             Operation::Acknowledge { session, generation, up_to } => {
                 self.acknowledge(*session, *generation, *up_to)
@@ -359,6 +369,11 @@ impl<'a> EntryExecutor<'a> {
         self.records.put(keys::LEVELS.to_vec(), &raised);
         if self.is_first_level && raised.core > levels::FIRST {
             self.convert_first_level_timers()?;
+        }
+        // A cluster has no idempotency keys before genesis is complete.
+        let starts_key_clock = current.core < levels::KEY_CLOCK && raised.core >= levels::KEY_CLOCK;
+        if starts_key_clock && self.is_genesis_complete {
+            self.start_key_clock();
         }
         Ok(OperationResult::Done)
     }

@@ -108,6 +108,9 @@ pub enum Operation {
     /// Refuses later commands of this entry if they would make the module's data larger. The leader
     /// puts this first while the disks are nearly full.
     RefuseGrowth,
+    /// Advances the [key clock](crate::idempotency), and deletes some responses whose idempotency keys
+    /// have expired.
+    ExpireKeys { minutes: u32 },
 }
 
 /// A command without its payload.
@@ -243,6 +246,7 @@ impl Operation {
             | Self::RemoveModule { .. } => 1,
             Self::SetMembershipPlan(_) | Self::RefuseGrowth => 2,
             Self::KeyedCommand { .. } => 3,
+            Self::ExpireKeys { .. } => 4,
         }
     }
 
@@ -334,6 +338,7 @@ operation_records! {
     20 MigrationStep { number }
     21 Reinstall { expected, hash, data_policy, argument }
     22 RefuseGrowth
+    23 ExpireKeys { minutes }
 }
 
 struct_records! {

@@ -20,6 +20,7 @@
 //! 16 index u64 position u32 n u32    number of outboxes that share a payload, if more than one
 //! 17 lifetime u8 period u64 key[16]  response to a command with an idempotency key
 //! 18 lifetime u8                     first key of such responses that may still exist
+//! 19 lifetime u8                     key clock, and size of such responses
 //! 20 due u64 name                    timers by time
 //! 21 name                            timers by name: 00 and the module's key, or 01 and a session
 //! 30 module hash[32]                 module: number of chunks, and how many are stored
@@ -65,6 +66,7 @@ const CREATION_KEY: u8 = 0x15;
 const PAYLOAD_REFERENCES: u8 = 0x16;
 const KEYED_RESPONSE: u8 = 0x17;
 const KEYED_RESPONSES_BEGIN: u8 = 0x18;
+const KEY_LEDGER: u8 = 0x19;
 const TIMER_BY_DUE: u8 = 0x20;
 const TIMER: u8 = 0x21;
 const MODULE: u8 = 0x30;
@@ -147,13 +149,17 @@ pub fn creation_key(key: &CreationKey) -> Vec<u8> {
 }
 
 /// Returns the key of the response to a command with an idempotency key. `period` counts periods of five
-/// minutes or one hour since the Unix epoch.
+/// minutes or one hour on the [key clock](crate::idempotency).
 pub fn keyed_response(lifetime: KeyLifetime, period: u64, key: &[u8; 16]) -> Vec<u8> {
     concat(KEYED_RESPONSE, &[&[lifetime as u8], &period.to_be_bytes(), key])
 }
 
 pub fn keyed_responses_begin(lifetime: KeyLifetime) -> Vec<u8> {
     concat(KEYED_RESPONSES_BEGIN, &[&[lifetime as u8]])
+}
+
+pub fn key_ledger(lifetime: KeyLifetime) -> Vec<u8> {
+    concat(KEY_LEDGER, &[&[lifetime as u8]])
 }
 
 /// Event that the module gets when a timer fires. Also the name of the timer.

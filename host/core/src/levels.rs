@@ -9,6 +9,7 @@
 //! | 1 | the behaviour of release ed451dc; see [`FIRST`] |
 //! | 2 | membership plans, `RefuseGrowth`, and events that are repeated if the module fails |
 //! | 3 | commands with an idempotency key; one record for the responses of a session in an entry |
+//! | 4 | idempotency keys that no clock jump expires, and a limit for their responses; see [`KEY_CLOCK`] |
 
 /// Level of release ed451dc. It differs from the next level in these rules:
 ///
@@ -19,8 +20,17 @@
 pub const FIRST: u32 = 1;
 
 /// Level that every node supports which can be in a cluster with this one. A new leader raises the
-/// level to this one before it serves clients, without asking the members.
+/// level to this one before it serves clients, even if a member does not answer.
 pub const COMMON: u32 = 3;
 
+/// Level that adds these rules for commands with an idempotency key:
+///
+/// - Keys age by the minutes that leaders report with `ExpireKeys`, and not by replicated time.
+/// - The stored responses have a limit, and count as growth under `RefuseGrowth`.
+/// - A long application error is cut, and keeps its code.
+///
+/// Also, a command of either kind that `RefuseGrowth` refuses has a result that names this cause.
+pub const KEY_CLOCK: u32 = 4;
+
 /// Newest level that this release supports.
-pub const NEWEST: u32 = 3;
+pub const NEWEST: u32 = 4;

@@ -10,6 +10,7 @@ pub mod codec;
 pub mod context;
 pub mod data_check;
 pub mod entry;
+pub mod idempotency;
 pub mod keys;
 pub mod levels;
 pub mod limits;

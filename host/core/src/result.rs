@@ -104,8 +104,8 @@ pub enum Refusal {
     Evicted,
     /// The request ids must be consecutive.
     OutOfOrder { expected: RequestId },
-    /// The budget of the entry, the cache of the session, or the disks are full. The client can try
-    /// again.
+    /// The budget of the entry or the cache of the session is full. Below core level 4, it may also be
+    /// the disks. The client can try again.
     Overloaded,
     /// The command exceeds the limit.
     TooLarge { bytes_max: u64 },
@@ -140,10 +140,23 @@ impl Refusal {
     }
 }
 
+/// Resource that is used up. It is no [`Refusal`], because `quorate-sim` exports that type, and programs
+/// match all its variants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Shortage {
+    /// The disks are nearly full.
+    Disk = 1,
+    /// The responses to commands with an idempotency key have reached their limit.
+    Keys = 2,
+}
+
 /// Result of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OperationResult {
     Refused(Refusal),
+    /// A command was refused. The state is unchanged, and the client can try again.
+    NoRoom(Shortage),
     /// A session was created, or found by its creation key.
     Created {
         session: SessionId,
@@ -233,6 +246,9 @@ impl OperationResult {
             }
             Self::Done => {
                 out.u8(11);
+            }
+            Self::NoRoom(shortage) => {
+                out.u8(12).u8(*shortage as u8);
             }
             Self::Stepped { next } => {
                 out.u8(20).u8(u8::from(next.is_some()));

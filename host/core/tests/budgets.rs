@@ -5,7 +5,7 @@ use quorate_core::entry::Operation;
 use quorate_core::limits::Limits;
 use quorate_core::module::{ModuleLimits, Trap};
 use quorate_core::module_input::tag;
-use quorate_core::result::{EndReason, OperationResult, Refusal, Response};
+use quorate_core::result::{EndReason, OperationResult, Refusal, Response, Shortage};
 
 use crate::support::*;
 
@@ -308,11 +308,12 @@ fn full_disk_refuses_only_commands_that_add_data() {
         command(1, 5, &[put(b"a", b"1")]),
     ]);
     let index = machine.index;
+    const NO_ROOM: OperationResult = OperationResult::NoRoom(Shortage::Disk);
     assert_eq!(
         results[1..5],
-        [OVERLOADED, success(index, b""), success(index, b""), success(index, b"1234"),]
+        [NO_ROOM, success(index, b""), success(index, b""), success(index, b"1234"),]
     );
-    assert_eq!(results[5], OVERLOADED);
+    assert_eq!(results[5], NO_ROOM);
     // The client can send the refused command again.
     assert_eq!(machine.one(command(1, 5, &[put(b"a", b"1")])), success(machine.index, b""));
 }

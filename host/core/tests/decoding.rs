@@ -124,6 +124,7 @@ fn any_operation() -> impl Strategy<Value = Operation> {
         any::<[u8; 32]>().prop_map(|genesis| Operation::GenesisMark { genesis }),
         hash().prop_map(|hash| Operation::RemoveModule { hash }),
         Just(Operation::RefuseGrowth),
+        any::<u32>().prop_map(|minutes| Operation::ExpireKeys { minutes }),
         any::<u32>().prop_map(|number| Operation::MigrationStep { number }),
     ]
 }

@@ -1,7 +1,14 @@
 //! Commands with an idempotency key are executed exactly once, without a session.
 
+use std::sync::Arc;
+
+use quorate_core::apply::apply;
 use quorate_core::entry::{KeyedCommandHeader, Operation};
-use quorate_core::result::{OperationResult, Refusal, Response};
+use quorate_core::idempotency::{KeyLedger, STORED_BYTES_MAX, StoredKeys};
+use quorate_core::records::Record;
+use quorate_core::result::{OperationResult, Refusal, Response, Shortage};
+use quorate_core::state::StateView;
+use quorate_core::{keys, levels};
 use quorate_protocol::v2::KeyLifetime;
 
 use crate::support::*;
@@ -30,6 +37,20 @@ fn hello(key: u8) -> Operation {
 
 fn one_at(machine: &mut Machine, time_us: u64, operation: Operation) -> OperationResult {
     machine.apply_at(time_us, vec![operation]).results.remove(0)
+}
+
+fn pass(machine: &mut Machine, minutes: u32) {
+    assert_eq!(machine.one(Operation::ExpireKeys { minutes }), OperationResult::Done);
+}
+
+fn stored_keys(machine: &Machine) -> StoredKeys {
+    StoredKeys::of(&*machine.state).unwrap()
+}
+
+fn at_level_3() -> Machine {
+    let mut machine = Machine::at_first_level();
+    machine.one(raise_level(3));
+    machine
 }
 
 /// Returns the number of stored responses.
@@ -67,29 +88,130 @@ fn failed_command_is_not_executed_again() {
     assert!(machine.modules.take_calls().is_empty());
 }
 
+/// The first step of the key clock may come right after the command, and a repeat has a minute to spare.
 #[test]
-fn response_is_kept_for_at_least_one_period() {
-    let mut machine = Machine::new();
-    let first = one_at(&mut machine, 2 * HOUR_US - 1, hello(1));
-    assert_eq!(one_at(&mut machine, 3 * HOUR_US - 1, hello(1)), first);
-    assert_ne!(one_at(&mut machine, 4 * HOUR_US, hello(1)), first, "forgotten after two periods");
+fn key_is_valid_for_its_lifetime_and_gone_after_twice_as_long() {
+    for (lifetime, minutes) in [(KeyLifetime::Minutes, 5), (KeyLifetime::Hours, 60)] {
+        for start in 0..=minutes {
+            let mut machine = Machine::new();
+            let command = || keyed(KeyedCommandHeader { lifetime, ..header(1) }, &[]);
+            pass(&mut machine, start);
+            let first = machine.one(command());
+            for _ in 0..=minutes {
+                assert_eq!(machine.one(command()), first, "{lifetime:?} from {start}");
+                pass(&mut machine, 1);
+            }
+            assert_eq!(machine.one(command()), first, "{lifetime:?} from {start}");
+            pass(&mut machine, minutes);
+            assert_eq!(kept(&machine), 0, "{lifetime:?} from {start}");
+            assert_ne!(machine.one(command()), first);
+        }
+    }
 }
 
 #[test]
-fn old_responses_are_deleted() {
+fn jumps_of_replicated_time_expire_no_key() {
     let mut machine = Machine::new();
-    for key in 0..100 {
-        one_at(&mut machine, HOUR_US, hello(key));
+    let first = machine.one(hello(0));
+    for jump in 1..10 {
+        let time_us = u64::from(jump) * 48 * HOUR_US;
+        machine.apply_at(time_us, vec![Operation::ExpireKeys { minutes: 0 }, hello(jump)]);
+        assert_eq!(one_at(&mut machine, time_us, hello(0)), first);
     }
-    assert_eq!(kept(&machine), 100);
-    for key in 100..125 {
-        one_at(&mut machine, 3 * HOUR_US, hello(key));
+}
+
+#[test]
+fn expired_responses_are_deleted_in_parts_without_commands() {
+    let mut machine = Machine::new();
+    assert_eq!(stored_keys(&machine), StoredKeys::None);
+    for high in 0..6_u128 {
+        let command = |low: u128| {
+            let key = (high * 256 + low).to_be_bytes();
+            keyed(KeyedCommandHeader { key, ..header(0) }, &[])
+        };
+        machine.apply((0..200).map(command).collect());
     }
-    assert_eq!(kept(&machine), 25);
-    for key in 0..5 {
-        one_at(&mut machine, 6 * HOUR_US, hello(key));
-    }
-    assert_eq!(kept(&machine), 10, "four old ones for each new one");
+    assert_eq!((kept(&machine), stored_keys(&machine)), (1200, StoredKeys::Valid));
+    pass(&mut machine, 120);
+    assert_eq!((kept(&machine), stored_keys(&machine)), (176, StoredKeys::Expired));
+    machine.one(hello(1));
+    assert_eq!(kept(&machine), 173, "a command deletes four, and adds one");
+    pass(&mut machine, 0);
+    assert_eq!((kept(&machine), stored_keys(&machine)), (1, StoredKeys::Valid));
+    pass(&mut machine, 120);
+    assert_eq!(stored_keys(&machine), StoredKeys::None);
+}
+
+#[test]
+fn keys_of_level_3_stay_valid_after_the_level_was_raised() {
+    let mut machine = at_level_3();
+    let older = one_at(&mut machine, 100 * HOUR_US - 1, hello(1));
+    let newer = one_at(&mut machine, 100 * HOUR_US + 30 * MINUTE_US, hello(2));
+    assert_eq!(stored_keys(&machine), StoredKeys::None, "the level has no `ExpireKeys`");
+    machine.one(raise_level(levels::KEY_CLOCK));
+    one_at(&mut machine, 200 * HOUR_US, hello(3));
+    pass(&mut machine, 29);
+    assert_eq!(machine.results(vec![hello(1), hello(2)]), [older, newer.clone()]);
+    pass(&mut machine, 60);
+    assert_eq!((machine.one(hello(2)), kept(&machine)), (newer, 2));
+    pass(&mut machine, 1);
+    assert_eq!(kept(&machine), 0);
+}
+
+#[test]
+fn new_key_is_refused_at_the_limit_of_its_lifetime() {
+    let mut machine = Machine::new();
+    let first = machine.one(hello(1));
+    let mut full = (*machine.state).clone();
+    let ledger = KeyLedger { bytes: STORED_BYTES_MAX, ..KeyLedger::default() };
+    full.0.insert(keys::key_ledger(KeyLifetime::Hours), ledger.to_bytes().into());
+    let short = keyed(KeyedCommandHeader { lifetime: KeyLifetime::Minutes, ..header(2) }, &[]);
+    let expire = Operation::ExpireKeys { minutes: 120 };
+    let entry = machine.next_entry(vec![hello(1), hello(2), short, expire, hello(2)]);
+    let full: Arc<dyn StateView> = Arc::new(full);
+    let results = apply(&full, &machine.modules, 6, &entry).unwrap().results;
+    let no_room = OperationResult::NoRoom(Shortage::Keys);
+    assert_eq!(results, [first, no_room, success(6, b""), OperationResult::Done, success(6, b"!")]);
+}
+
+#[test]
+fn full_disks_allow_only_repeats_and_commands_that_free_space() {
+    let mut machine = Machine::new();
+    let store = || keyed(header(1), &[put(b"a", b"1")]);
+    let first = machine.one(store());
+    let delete = keyed(header(3), &[Action::Delete(b"a".to_vec())]);
+    let results = machine.results(vec![Operation::RefuseGrowth, store(), hello(2), delete]);
+    assert_eq!(results[1..], [first, OperationResult::NoRoom(Shortage::Disk), success(6, b"")]);
+    assert_eq!(kept(&machine), 2);
+}
+
+#[test]
+fn long_error_keeps_its_code() {
+    let failing = || keyed(header(1), &[Action::SayZeros(20 << 10), Action::Fail(3)]);
+    let mut machine = Machine::new();
+    let lengths = [(); 2].map(|()| match machine.one(failing()) {
+        OperationResult::Responded {
+            index: 5,
+            response: Response::ApplicationError { code: 3, payload },
+        } => payload.len(),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(lengths, [20 << 10, (16 << 10) - 40]);
+}
+
+#[test]
+fn level_3_keeps_its_rules() {
+    let mut machine = at_level_3();
+    let first = one_at(&mut machine, 2 * HOUR_US - 1, hello(1));
+    assert_eq!(one_at(&mut machine, 3 * HOUR_US - 1, hello(1)), first);
+    assert_ne!(one_at(&mut machine, 3 * HOUR_US, hello(1)), first);
+    let failing = || keyed(header(2), &[Action::SayZeros(20 << 10), Action::Fail(3)]);
+    let grow = keyed(header(4), &[put(b"a", b"1")]);
+    let results =
+        machine.results(vec![failing(), failing(), Operation::RefuseGrowth, hello(3), grow]);
+    assert_eq!(results[1], refused(Refusal::Evicted));
+    assert_eq!(results[3..], [success(machine.index, b"!"), refused(Refusal::Overloaded)]);
+    assert_eq!(machine.state.get(&keys::key_ledger(KeyLifetime::Hours)).unwrap(), None);
 }
 
 #[test]
@@ -97,11 +219,11 @@ fn lifetimes_are_independent() {
     let mut machine = Machine::new();
     let short = || KeyedCommandHeader { lifetime: KeyLifetime::Minutes, ..header(1) };
     let say = |text: &[u8]| [Action::Say(text.to_vec())];
-    one_at(&mut machine, HOUR_US, keyed(short(), &say(b"short")));
-    one_at(&mut machine, HOUR_US, keyed(header(1), &say(b"long")));
-    let later = HOUR_US + 10 * MINUTE_US;
-    assert_eq!(one_at(&mut machine, later, keyed(header(1), &[])), success(6, b"long"));
-    assert_eq!(one_at(&mut machine, later, keyed(short(), &say(b"new"))), success(8, b"new"));
+    machine.one(keyed(short(), &say(b"short")));
+    machine.one(keyed(header(1), &say(b"long")));
+    pass(&mut machine, 10);
+    assert_eq!(machine.one(keyed(header(1), &[])), success(6, b"long"));
+    assert_eq!(machine.one(keyed(short(), &say(b"new"))), success(9, b"new"));
 }
 
 #[test]
@@ -138,4 +260,12 @@ fn module_sees_the_session_of_the_command() {
     assert_eq!(sessions, [Some([1; 16]), None]);
     // The session's own commands are not affected.
     assert!(matches!(machine.one(command(1, 1, &[])), OperationResult::Responded { .. }));
+}
+
+#[test]
+fn encodings_of_the_key_clock_never_change() {
+    assert_eq!(Operation::ExpireKeys { minutes: 0x0102_0304 }.to_bytes(), [23, 1, 2, 3, 4]);
+    assert_eq!(keys::key_ledger(KeyLifetime::Hours), [0x19, 2]);
+    let ledger = KeyLedger { minute: 1, bytes: 2, counted_from: 3 };
+    assert_eq!(ledger.to_bytes(), [1_u64, 2, 3].map(u64::to_be_bytes).concat());
 }

@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use quorate_core::entry::Operation;
-use quorate_protocol::{Nonce, RequestId, SessionId, SessionSecret};
+use quorate_protocol::{Nonce, SessionId, SessionSecret};
 use quorate_runtime::drive::Instant;
 
 use super::client_socket::ConnectionId;
+use super::connections::CommandId;
 use super::handle::{CloseReply, ProposalReply};
 
 /// Proposed entries that are not applied yet.
@@ -47,14 +48,9 @@ pub(super) enum Requester {
     },
     Command {
         connection: ConnectionId,
-        request: RequestId,
+        command: CommandId,
         bytes: usize,
         arrived_at: Instant,
-    },
-    KeyedCommand {
-        connection: ConnectionId,
-        correlation: u64,
-        bytes: usize,
     },
     Acknowledgement {
         session: SessionId,
@@ -80,6 +76,8 @@ pub(super) enum Requester {
         due_us: u64,
         name: Vec<u8>,
     },
+    /// The leader expires idempotency keys.
+    KeyExpiry,
     Nobody,
 }
 
@@ -263,7 +261,7 @@ mod tests {
 
     use super::*;
     use quorate_core::entry::CommandHeader;
-    use quorate_protocol::Generation;
+    use quorate_protocol::{Generation, RequestId};
 
     fn command(bytes: usize) -> QueuedOperation {
         let session = SessionId([1; 16]);

@@ -17,7 +17,7 @@ use quorate_runtime::metrics::{Reason, Slug};
 
 use super::batcher::{QueuedOperation, Requester};
 use super::client_socket::{Caller, ConnectionId};
-use super::connections::SessionBinding;
+use super::connections::{CommandId, SessionBinding};
 use super::queries::PendingQuery;
 use super::reads::PendingRead;
 use super::replies::{DISK_FULL, OVERLOADED};
@@ -115,7 +115,6 @@ impl Gateway {
         for QueuedOperation { operation, requester } in self.batcher.remove(id) {
             match requester {
                 Requester::Command { bytes, .. } => self.connections.command_done(id, bytes),
-                Requester::KeyedCommand { bytes, .. } => self.connections.query_done(id, bytes),
                 // A client may disconnect right after it closed its session or acknowledged a
                 // request. If there is no room, the session expires, and the request is sent again.
                 Requester::CloseSession { .. } | Requester::Acknowledgement { .. }
@@ -245,6 +244,11 @@ impl Gateway {
             return self.reject(id, nonce, RejectReason::Overloaded, message);
         }
         let Some(connection) = self.connections.get(id) else { return };
+        if let Some(caller) = &connection.caller
+            && let Err(problem) = caller.check_session(capabilities.keys().map(String::as_str))
+        {
+            return self.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
+        }
         let version = connection.version;
         let client = self.client_name(id);
         let creation_key = hash_of_key(creation_key, client.as_deref());
@@ -267,6 +271,15 @@ impl Gateway {
     }
 
     fn continue_session(&mut self, id: ConnectionId, nonce: Nonce, session: SessionId) {
+        if let Some(caller) = self.connections.get(id).and_then(|it| it.caller.as_ref()) {
+            match caller.check_existing_session(&*self.deps.state.view(), session) {
+                Ok(Ok(())) => {}
+                Ok(Err(problem)) => {
+                    return self.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
+                }
+                Err(fault) => return self.deps.consensus.fail(fault),
+            }
+        }
         let requester = Requester::ContinueSession { connection: id, nonce, session };
         self.push_opening(id, nonce, Operation::ContinueSession { session }, requester);
     }
@@ -334,20 +347,23 @@ impl Gateway {
     ) {
         let Some(binding) = self.command_binding(id, request, lowest_pending) else { return };
         let SessionBinding { session, generation } = binding;
-        if !self.has_right(id, |caller| caller.may_command) {
-            self.connections.refuse_from(id, request);
-            return self.respond(id, request, None, Outcome::Forbidden);
-        }
-        let bytes = payload.len();
-        if bytes > COMMAND_BYTES_MAX {
-            self.connections.refuse_from(id, request);
-            return self.respond(id, request, None, too_large());
+        let (command, bytes) = (CommandId::InSession(request), payload.len());
+        if let Err(outcome) = self.check_command(id, bytes) {
+            return self.refuse_command(id, command, outcome);
         }
         let operation = Operation::Command {
             header: CommandHeader { session, generation, request, lowest_pending },
             payload,
         };
-        self.push_command(id, request, bytes, operation);
+        self.push_command(id, command, bytes, operation);
+    }
+
+    /// Checks that a client may send a command of this size, with a session or an idempotency key.
+    pub(super) fn check_command(&self, id: ConnectionId, bytes: usize) -> Result<(), Outcome> {
+        if !self.has_right(id, |caller| caller.may_command) {
+            return Err(Outcome::Forbidden);
+        }
+        if bytes > COMMAND_BYTES_MAX { Err(too_large()) } else { Ok(()) }
     }
 
     /// Voids a request id. A void waits for its turn like a command.
@@ -356,7 +372,7 @@ impl Gateway {
         let SessionBinding { session, generation } = binding;
         let operation =
             Operation::Void(CommandHeader { session, generation, request, lowest_pending });
-        self.push_command(id, request, 0, operation);
+        self.push_command(id, CommandId::InSession(request), 0, operation);
     }
 
     pub(super) fn has_right(&self, id: ConnectionId, right: fn(&Caller) -> bool) -> bool {
@@ -373,7 +389,7 @@ impl Gateway {
         let connection = self.connections.get_mut(id)?;
         if connection.version == Some(Version::V2) && !matches!(self.role, Role::Leader(_)) {
             let outcome = Outcome::NotLeader { leader: self.other_leader() };
-            self.respond(id, request, None, outcome);
+            self.respond(id, CommandId::InSession(request), None, outcome);
             return None;
         }
         connection.has_outcomes_before(lowest_pending);
@@ -381,26 +397,25 @@ impl Gateway {
     }
 
     /// Returns true if the disks have no room for a command of this size.
-    pub(super) fn lacks_space_for(&self, bytes: usize) -> bool {
+    fn lacks_space_for(&self, bytes: usize) -> bool {
         self.deps.reserve.is_full() || (self.lacks_space && bytes > SMALL_COMMAND_BYTES)
     }
 
-    fn push_command(
+    pub(super) fn push_command(
         &mut self,
         id: ConnectionId,
-        request: RequestId,
+        command: CommandId,
         bytes: usize,
         operation: Operation,
     ) {
         if self.lacks_space_for(bytes) {
-            self.connections.refuse_from(id, request);
-            return self.respond(id, request, None, DISK_FULL);
+            return self.refuse_command(id, command, DISK_FULL);
         }
-        if !self.connections.admit_command(id, request, bytes) {
-            return self.respond(id, request, None, OVERLOADED);
+        if !self.connections.admit_command(id, command, bytes) {
+            return self.respond(id, command, None, OVERLOADED);
         }
         let arrived_at = self.deps.driver.now();
-        let requester = Requester::Command { connection: id, request, bytes, arrived_at };
+        let requester = Requester::Command { connection: id, command, bytes, arrived_at };
         self.batcher.push(id, QueuedOperation { operation, requester });
     }
 
@@ -477,7 +492,7 @@ impl Gateway {
     }
 }
 
-pub(super) fn too_large() -> Outcome {
+fn too_large() -> Outcome {
     Outcome::TooLarge { bytes_max: u32::try_from(COMMAND_BYTES_MAX).unwrap_or(u32::MAX) }
 }
 

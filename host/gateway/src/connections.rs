@@ -12,6 +12,15 @@ use super::client_socket::{Caller, ConnectionId};
 /// A connection without a session is closed after this much silence.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 
+/// The number by which a client recognises the response to its command.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum CommandId {
+    /// Request id of a command in a session.
+    InSession(RequestId),
+    /// Correlation number of a command with an idempotency key. Such commands have no order.
+    Keyed(u64),
+}
+
 #[derive(Debug)]
 pub(super) struct Connections {
     by_id: BTreeMap<ConnectionId, Connection>,
@@ -63,7 +72,7 @@ impl Connections {
     pub(super) fn admit_command(
         &mut self,
         id: ConnectionId,
-        request: RequestId,
+        command: CommandId,
         bytes: usize,
     ) -> bool {
         let quota = if self.commands.has_room(bytes, PendingQuota::ALL_COMMANDS) {
@@ -72,7 +81,7 @@ impl Connections {
             PendingQuota::CONNECTION_UNDER_LOAD
         };
         let connection = self.by_id.get_mut(&id);
-        let is_admitted = connection.is_some_and(|it| it.admit_command(request, bytes, quota));
+        let is_admitted = connection.is_some_and(|it| it.admit_command(command, bytes, quota));
         if is_admitted {
             self.commands.add(bytes);
         }
@@ -87,9 +96,11 @@ impl Connections {
         }
     }
 
-    /// Refuses later commands of a connection until this one arrives again.
-    pub(super) fn refuse_from(&mut self, id: ConnectionId, request: RequestId) {
-        if let Some(connection) = self.by_id.get_mut(&id) {
+    /// Refuses later commands of a session until this one arrives again.
+    pub(super) fn refuse_from(&mut self, id: ConnectionId, command: CommandId) {
+        if let CommandId::InSession(request) = command
+            && let Some(connection) = self.by_id.get_mut(&id)
+        {
             connection.refuse_from(request);
         }
     }
@@ -199,20 +210,23 @@ impl Connection {
     }
 
     /// After a refusal, a version-2 client must repeat the command before it sends later ones.
-    fn admit_command(&mut self, request: RequestId, bytes: usize, quota: PendingQuota) -> bool {
-        let is_ordered = self.version == Some(Version::V2);
-        if is_ordered && self.refused_from.is_some_and(|first| request > first) {
-            return false;
-        }
-        if !self.commands.has_room(bytes, quota) {
-            if is_ordered {
+    fn admit_command(&mut self, command: CommandId, bytes: usize, quota: PendingQuota) -> bool {
+        let has_room = self.commands.has_room(bytes, quota);
+        if let CommandId::InSession(request) = command {
+            let is_ordered = self.version == Some(Version::V2);
+            if is_ordered && self.refused_from.is_some_and(|first| request > first) {
+                return false;
+            }
+            if has_room {
+                self.refused_from = None;
+            } else if is_ordered {
                 self.refuse_from(request);
             }
-            return false;
         }
-        self.refused_from = None;
-        self.commands.add(bytes);
-        true
+        if has_room {
+            self.commands.add(bytes);
+        }
+        has_room
     }
 
     fn refuse_from(&mut self, request: RequestId) {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use quorate_core::apply::ApplyEvent;
 use quorate_core::module::Trap;
-use quorate_core::result::{EndReason, OperationResult, Refusal, Response};
+use quorate_core::result::{EndReason, OperationResult, Refusal, Response, Shortage};
 use quorate_protocol::v2::{Outcome, RejectReason, ServerMessage, SessionCloseReason};
-use quorate_protocol::{Generation, LogIndex, Nonce, RequestId, SessionId, SessionSecret};
+use quorate_protocol::{Generation, LogIndex, Nonce, SessionId, SessionSecret};
 use quorate_raft::ProposeError;
 use quorate_raft::types::AppliedEntry;
 use quorate_runtime::drive::Instant;
@@ -14,9 +14,9 @@ use quorate_runtime::metrics::{Reason, RequestKind, Slug, Stage, observe};
 
 use super::batcher::Requester;
 use super::client_socket::ConnectionId;
-use super::connections::SessionBinding;
+use super::connections::{CommandId, SessionBinding};
 use super::handle::{CloseRefused, ProposalRefused, Proposed, send_reply};
-use super::replies::OVERLOADED;
+use super::replies::{DISK_FULL, OVERLOADED};
 use super::{Gateway, Role};
 
 /// An entry that this node proposed, and that was applied or lost.
@@ -78,16 +78,18 @@ impl Gateway {
             Requester::AdminClose { session, reply } => {
                 self.admin_close_completed(session, reply, result);
             }
-            Requester::Command { connection, request, bytes, arrived_at } => {
+            Requester::Command { connection, command, bytes, arrived_at } => {
                 let elapsed = self.deps.driver.now().saturating_duration_since(arrived_at);
                 let kind = RequestKind { kind: Slug("command") };
                 let durations = &self.deps.metrics.client_request_duration;
                 observe(&durations.get_or_create(&kind), elapsed);
                 self.connections.command_done(connection, bytes);
-                self.command_completed(connection, request, result);
+                self.command_completed(connection, command, result);
             }
-            Requester::KeyedCommand { connection, correlation, bytes } => {
-                self.keyed_command_completed(connection, correlation, bytes, result);
+            Requester::KeyExpiry => {
+                if let Role::Leader(leader) = &mut self.role {
+                    leader.key_expiry.may_have_backlog = true;
+                }
             }
             // Clients were redirected at the end of that term, and ask again.
             requester if !is_current => self.refuse(requester, &ProposeError::NotLeader),
@@ -110,7 +112,7 @@ impl Gateway {
     pub(super) fn refuse(&mut self, requester: Requester, error: &ProposeError) {
         let may_take_effect = *error == ProposeError::Discarded;
         match requester {
-            Requester::Command { connection, request, bytes, .. } => {
+            Requester::Command { connection, command, bytes, .. } => {
                 let outcome = if may_take_effect {
                     Outcome::Unknown
                 } else if matches!(self.role, Role::Leader(_)) {
@@ -120,11 +122,7 @@ impl Gateway {
                     Outcome::NotLeader { leader: self.other_leader() }
                 };
                 self.connections.command_done(connection, bytes);
-                self.connections.refuse_from(connection, request);
-                self.respond(connection, request, None, outcome);
-            }
-            Requester::KeyedCommand { connection, correlation, bytes } => {
-                self.refuse_keyed_command(connection, correlation, bytes, may_take_effect);
+                self.refuse_command(connection, command, outcome);
             }
             Requester::CreateSession { connection, nonce, .. }
             | Requester::ContinueSession { connection, nonce, .. } => {
@@ -161,14 +159,14 @@ impl Gateway {
             ),
             Requester::Expiry { session } => self.expiry_completed(session),
             Requester::Timer { due_us, name } => self.timer_completed(due_us, name),
-            Requester::Nobody => {}
+            Requester::KeyExpiry | Requester::Nobody => {}
         }
     }
 
     fn command_completed(
         &mut self,
         id: ConnectionId,
-        request: RequestId,
+        command: CommandId,
         result: &OperationResult,
     ) {
         if matches!(result, OperationResult::Refused(Refusal::Fenced)) {
@@ -176,7 +174,7 @@ impl Gateway {
             return self.deps.client_socket.close(id);
         }
         let (index, outcome) = command_outcome(result);
-        self.respond(id, request, index, outcome);
+        self.respond(id, command, index, outcome);
     }
 
     fn session_created(
@@ -355,7 +353,7 @@ impl Gateway {
 }
 
 /// Returns the outcome of a command, and the log entry that executed it.
-pub(super) fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
+fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
     let refusal = match result {
         OperationResult::Responded { index, response } => {
             let outcome = match response {
@@ -369,6 +367,10 @@ pub(super) fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Ou
             return (Some(LogIndex(*index)), outcome);
         }
         OperationResult::Refused(refusal) => refusal,
+        OperationResult::NoRoom(Shortage::Disk) => return (None, DISK_FULL),
+        OperationResult::NoRoom(Shortage::Keys) => {
+            return (None, Outcome::TooManyKeys { retry_after_ms: 1000 });
+        }
         other => {
             tracing::error!(?other, "a command has the result of another operation");
             return (None, Outcome::Unknown);

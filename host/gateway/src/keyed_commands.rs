@@ -1,18 +1,22 @@
 //! Commands with an idempotency key. They need no session, and nodes send them for clients of the HTTP
 //! API.
 
-use quorate_core::entry::{KeyedCommandHeader, Operation};
-use quorate_core::module::ModuleHash;
-use quorate_core::result::OperationResult;
-use quorate_protocol::limits::COMMAND_BYTES_MAX;
-use quorate_protocol::v2::{ClientMessage, Outcome, SessionCloseReason};
+use std::time::Duration;
 
-use super::batcher::{QueuedOperation, Requester};
-use super::client_messages::{check_claim, key_of_client, too_large};
+use quorate_core::entry::{KeyedCommandHeader, Operation};
+use quorate_core::idempotency::StoredKeys;
+use quorate_core::module::ModuleHash;
+use quorate_core::state::{Fault, StateView};
+use quorate_protocol::v2::{ClientMessage, Outcome, SessionClaim, SessionCloseReason};
+use quorate_runtime::drive::Instant;
+
+use super::batcher::Requester;
+use super::client_messages::{check_claim, key_of_client};
 use super::client_socket::{Caller, ConnectionId};
-use super::entry_results::command_outcome;
-use super::replies::{DISK_FULL, OVERLOADED};
+use super::connections::CommandId;
 use super::{Gateway, Role};
+
+const MINUTE: Duration = Duration::from_secs(60);
 
 impl Gateway {
     /// Returns the name of the client that uses a connection, if it has one.
@@ -36,17 +40,6 @@ impl Gateway {
     }
 
     pub(super) fn keyed_command(&mut self, id: ConnectionId, message: ClientMessage) {
-        let ClientMessage::KeyedCommand { correlation, .. } = message else { return };
-        if let Err(outcome) = self.queue_keyed_command(id, message) {
-            self.respond_to_keyed_command(id, correlation, 0, outcome);
-        }
-    }
-
-    fn queue_keyed_command(
-        &mut self,
-        id: ConnectionId,
-        message: ClientMessage,
-    ) -> Result<(), Outcome> {
         let ClientMessage::KeyedCommand {
             correlation,
             key,
@@ -57,38 +50,12 @@ impl Gateway {
             payload,
         } = message
         else {
-            return Ok(());
+            return;
         };
-        let Role::Leader(leader) = &self.role else {
-            return Err(Outcome::NotLeader { leader: self.other_leader() });
-        };
-        if !self.has_right(id, |caller| caller.may_command) {
-            return Err(Outcome::Forbidden);
-        }
-        let bytes = payload.len();
-        if bytes > COMMAND_BYTES_MAX {
-            return Err(too_large());
-        }
+        let (command, bytes) = (CommandId::Keyed(correlation), payload.len());
         let client = self.client_name(id);
-        // If the session has ended, the command may be a repeat, and `core` still has the response.
-        if let Some(claim) = session
-            && leader.sessions.get(claim.session).is_some()
-        {
-            let view = self.deps.state.view();
-            let checked = check_claim(&*view, client.as_deref(), claim.session, claim.secret, None);
-            match checked {
-                Ok(checked) => checked.map_err(|_| Outcome::NoSession)?,
-                Err(fault) => {
-                    self.deps.consensus.fail(fault);
-                    return Err(Outcome::Unknown);
-                }
-            }
-        }
-        if self.lacks_space_for(bytes) {
-            return Err(DISK_FULL);
-        }
-        if !self.connections.admit_query(id, bytes) {
-            return Err(OVERLOADED);
+        if let Err(outcome) = self.check_keyed_command(id, bytes, client.as_deref(), session) {
+            return self.refuse_command(id, command, outcome);
         }
         let header = KeyedCommandHeader {
             key: key_of_client(key, client.as_deref()),
@@ -98,42 +65,83 @@ impl Gateway {
             session: session.map(|claim| claim.session),
             client: client.unwrap_or_default(),
         };
-        let operation = Operation::KeyedCommand { header, payload };
-        let requester = Requester::KeyedCommand { connection: id, correlation, bytes };
-        self.batcher.push(id, QueuedOperation { operation, requester });
-        Ok(())
+        self.push_command(id, command, bytes, Operation::KeyedCommand { header, payload });
     }
 
-    pub(super) fn keyed_command_completed(
-        &mut self,
+    fn check_keyed_command(
+        &self,
         id: ConnectionId,
-        correlation: u64,
         bytes: usize,
-        result: &OperationResult,
-    ) {
-        self.connections.query_done(id, bytes);
-        let (index, outcome) = command_outcome(result);
-        let index = index.map_or(0, |index| index.get());
-        self.respond_to_keyed_command(id, correlation, index, outcome);
-    }
-
-    /// Answers a command that was not applied here. With `may_take_effect`, another leader may still
-    /// have it in its log.
-    pub(super) fn refuse_keyed_command(
-        &mut self,
-        id: ConnectionId,
-        correlation: u64,
-        bytes: usize,
-        may_take_effect: bool,
-    ) {
-        self.connections.query_done(id, bytes);
-        let outcome = if may_take_effect {
-            Outcome::Unknown
-        } else if matches!(self.role, Role::Leader(_)) {
-            OVERLOADED
-        } else {
-            Outcome::NotLeader { leader: self.other_leader() }
+        client: Option<&str>,
+        claim: Option<SessionClaim>,
+    ) -> Result<(), Outcome> {
+        let Role::Leader(leader) = &self.role else {
+            return Err(Outcome::NotLeader { leader: self.other_leader() });
         };
-        self.respond_to_keyed_command(id, correlation, 0, outcome);
+        self.check_command(id, bytes)?;
+        // If the session has ended, the command may be a repeat, and `core` still has the response.
+        let Some(claim) = claim.filter(|claim| leader.sessions.get(claim.session).is_some()) else {
+            return Ok(());
+        };
+        match check_claim(&*self.deps.state.view(), client, claim.session, claim.secret, None) {
+            Ok(checked) => checked.map_err(|_| Outcome::NoSession),
+            Err(fault) => {
+                self.deps.consensus.fail(fault);
+                Err(Outcome::Unknown)
+            }
+        }
+    }
+
+    pub(super) fn expire_keys(&mut self, now: Instant) {
+        let Role::Leader(leader) = &mut self.role else {
+            return;
+        };
+        if !self.batcher.has_internal_room() || !leader.key_expiry.is_due(now) {
+            return;
+        }
+        match leader.key_expiry.next_operation(&*self.deps.state.view(), now) {
+            Ok(Some(operation)) => self.batcher.push_internal(operation, Requester::KeyExpiry),
+            Ok(None) => {}
+            Err(fault) => self.deps.consensus.fail(fault),
+        }
+    }
+}
+
+/// Drives the [key clock](quorate_core::idempotency) while idempotency keys are stored.
+///
+/// A new leader begins a new minute, and a late minute counts only once. So at least a minute passes between
+/// two steps of the key clock, whichever leaders propose them.
+#[derive(Debug)]
+pub(super) struct KeyExpiry {
+    minute_ends_at: Instant,
+    /// More keys may have expired than the last operation has deleted.
+    pub(super) may_have_backlog: bool,
+}
+
+impl KeyExpiry {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { minute_ends_at: now + MINUTE, may_have_backlog: true }
+    }
+
+    fn is_due(&self, now: Instant) -> bool {
+        self.may_have_backlog || now >= self.minute_ends_at
+    }
+
+    fn next_operation(
+        &mut self,
+        state: &dyn StateView,
+        now: Instant,
+    ) -> Result<Option<Operation>, Fault> {
+        let is_minute_over = now >= self.minute_ends_at;
+        if is_minute_over {
+            self.minute_ends_at = now + MINUTE;
+        }
+        self.may_have_backlog = false;
+        let is_needed = match StoredKeys::of(state)? {
+            StoredKeys::None => false,
+            StoredKeys::Valid => is_minute_over,
+            StoredKeys::Expired => true,
+        };
+        Ok(is_needed.then_some(Operation::ExpireKeys { minutes: is_minute_over.into() }))
     }
 }

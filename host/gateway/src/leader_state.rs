@@ -8,6 +8,7 @@ use quorate_core::state::{Fault, StateView};
 use quorate_protocol::SessionId;
 use quorate_runtime::drive::Instant;
 
+use super::keyed_commands::KeyExpiry;
 use super::replicated_clock::ReplicatedClock;
 use super::sessions::Sessions;
 
@@ -17,6 +18,7 @@ pub(super) struct LeaderState {
     pub(super) sessions: Sessions,
     pub(super) clock: ReplicatedClock,
     pub(super) timers: Timers,
+    pub(super) key_expiry: KeyExpiry,
     /// A quorum is asked whether this node still leads, before sessions expire.
     pub(super) is_confirming_expiry: bool,
 }
@@ -50,6 +52,7 @@ impl LeaderState {
                 has_backlog: false,
                 firing: BTreeSet::new(),
             },
+            key_expiry: KeyExpiry::new(now),
             is_confirming_expiry: false,
         }
     }

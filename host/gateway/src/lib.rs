@@ -33,6 +33,7 @@ use crate::query_runner::Queries;
 
 mod admin_requests;
 mod batcher;
+pub mod channels;
 mod client_messages;
 pub mod client_socket;
 mod connections;
@@ -63,6 +64,7 @@ pub use handle::{
 use leader_state::LeaderState;
 use queries::QueryScheduler;
 use reads::{PendingRead, ReadRound, Reads};
+pub use takeover::MemberLevels;
 use takeover::{Takeover, TakeoverError, take_over};
 use topology::Topology;
 
@@ -108,6 +110,7 @@ pub struct GatewayDeps {
     pub queries: Queries,
     pub client_socket: Arc<dyn ClientSocket>,
     pub genesis: Arc<Genesis>,
+    pub member_levels: Arc<dyn MemberLevels>,
     pub reserve: Reserve,
     pub apply_status: Arc<ApplyStatus>,
     pub metrics: Arc<Metrics>,
@@ -433,6 +436,7 @@ impl Gateway {
             self.reads.push(PendingRead::Expiry);
         }
         self.fire_timers();
+        self.expire_keys(now);
         self.resend_requests();
     }
 

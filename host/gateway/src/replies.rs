@@ -3,10 +3,11 @@
 use quorate_protocol::v2::{
     Member, Outcome, RejectReason, Revision, ServerMessage, SessionCloseReason,
 };
-use quorate_protocol::{LogIndex, NodeId, Nonce, RequestId, SessionId, Version};
+use quorate_protocol::{LogIndex, NodeId, Nonce, SessionId, Version};
 use quorate_runtime::metrics::{Reason, RequestOutcome, Slug};
 
 use super::client_socket::ConnectionId;
+use super::connections::CommandId;
 use super::topology::Topology;
 use super::wire::{self, Correlation};
 use super::{Gateway, GatewayDeps, Role};
@@ -29,35 +30,39 @@ impl Gateway {
         }
     }
 
-    /// Responds to a command.
+    /// Responds to a command, in a form that its client knows. `index` is the log entry that executed it.
     pub(super) fn respond(
         &self,
         id: ConnectionId,
-        request: RequestId,
-        commit_index: Option<LogIndex>,
+        command: CommandId,
+        index: Option<LogIndex>,
         outcome: Outcome,
     ) {
-        let outcome = self.outcome_to_send(id, outcome);
-        self.send(id, ServerMessage::CommandResponse { request, commit_index, outcome });
-    }
-
-    /// Responds to a command with an idempotency key. `index` is the log entry that executed it, or 0.
-    pub(super) fn respond_to_keyed_command(
-        &self,
-        id: ConnectionId,
-        correlation: u64,
-        index: u64,
-        outcome: Outcome,
-    ) {
-        let (applied_index, outcome) = (index.into(), self.outcome_to_send(id, outcome));
-        self.send(id, ServerMessage::QueryResponse { correlation, applied_index, outcome });
-    }
-
-    /// Counts the outcome of a command, and returns it in a form that its client knows.
-    fn outcome_to_send(&self, id: ConnectionId, outcome: Outcome) -> Outcome {
         self.deps.count_request("command", wire::outcome_slug(&outcome));
         let revision = self.connections.get(id).map(|connection| connection.revision);
-        revision.unwrap_or(Revision::FIRST).known_outcome(outcome)
+        let outcome = revision.unwrap_or(Revision::FIRST).known_outcome(outcome);
+        let message = match command {
+            CommandId::InSession(request) => {
+                ServerMessage::CommandResponse { request, commit_index: index, outcome }
+            }
+            CommandId::Keyed(correlation) => {
+                let applied_index = index.unwrap_or(LogIndex(0));
+                ServerMessage::QueryResponse { correlation, applied_index, outcome }
+            }
+        };
+        self.send(id, message);
+    }
+
+    /// Responds to a command that this node does not apply. Later commands of its session are refused until
+    /// it arrives again.
+    pub(super) fn refuse_command(
+        &mut self,
+        id: ConnectionId,
+        command: CommandId,
+        outcome: Outcome,
+    ) {
+        self.connections.refuse_from(id, command);
+        self.respond(id, command, None, outcome);
     }
 
     /// Rejects a request for a session. The connection stays open.

@@ -5,12 +5,14 @@
 //! sessions of another cluster if the data comes from there, and loads the sessions.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::time::Duration;
 
 use quorate_core::entry::Operation;
 use quorate_core::records::{FeatureLevels, MembershipPlan, PlannedMember};
 use quorate_core::state::Fault;
 use quorate_core::{levels, query};
+use quorate_storage::BoxFuture;
 
 use super::GatewayDeps;
 use super::leader_state::LoadedState;
@@ -20,6 +22,12 @@ use crate::genesis;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Sessions that one log entry ends.
 const EXPIRIES_PER_ENTRY: usize = 256;
+
+/// Asks the members of the cluster which levels they support.
+pub trait MemberLevels: Debug + Send + Sync {
+    /// Returns the newest core level that all members support, or `None` if one does not answer in time.
+    fn shared_core_level(&self) -> BoxFuture<'_, Option<u32>>;
+}
 
 pub(super) struct Takeover {
     pub(super) term: u64,
@@ -47,7 +55,7 @@ pub(super) async fn take_over(deps: GatewayDeps, term: u64) -> Takeover {
 async fn attempt(deps: &GatewayDeps) -> Result<LoadedState, TakeoverError> {
     let confirmed = deps.consensus.read_index().await;
     confirmed.map_err(|_| TakeoverError::NotConfirmed)?;
-    raise_to_common_level(deps).await?;
+    raise_first_level(deps).await?;
     let genesis = genesis::complete(&deps.driver, &deps.consensus, &deps.state, &deps.genesis);
     genesis.await.map_err(|error| match error {
         genesis::Error::Lost => TakeoverError::NotConfirmed,
@@ -60,11 +68,13 @@ async fn attempt(deps: &GatewayDeps) -> Result<LoadedState, TakeoverError> {
     LoadedState::load(&*deps.state.view()).map_err(TakeoverError::Fault)
 }
 
-/// Raises the core level of a new cluster, or of data that release ed451dc has written.
-async fn raise_to_common_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
+/// Raises the core level of a new cluster, or of data that release ed451dc has written. Later levels
+/// are raised while the leader serves, because a member that does not answer would delay each takeover.
+async fn raise_first_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     let current = query::levels(&*deps.state.view()).map_err(TakeoverError::Fault)?;
     if current.core < levels::COMMON {
-        let raise = Operation::RaiseLevels(FeatureLevels { core: levels::COMMON, ..current });
+        let core = deps.member_levels.shared_core_level().await.unwrap_or(levels::COMMON);
+        let raise = Operation::RaiseLevels(FeatureLevels { core, ..current });
         let proposed = deps.consensus.propose_operation(raise).await;
         proposed.map_err(|_| TakeoverError::NotConfirmed)?;
     }

@@ -177,6 +177,7 @@ pub(super) fn outcome_slug(outcome: &Outcome) -> &'static str {
         Outcome::Evicted => "evicted",
         Outcome::OutOfOrder { .. } => "out-of-order",
         Outcome::Overloaded { .. } | Outcome::DiskFull { .. } => "overloaded",
+        Outcome::TooManyKeys { .. } => "too-many-keys",
         Outcome::Migrating => "migrating",
         Outcome::NotLeader { .. } => "not-leader",
         Outcome::Fenced => "fenced",

@@ -84,6 +84,13 @@ pub enum Outcome {
         /// Suggested pause in milliseconds; 0 if the client should choose.
         retry_after_ms: u32,
     },
+    /// The cluster stores as many responses for idempotency keys as it can, and the key of this command
+    /// is not among them. Retryable after a pause, kind 17. Clients before
+    /// [`Revision`](super::Revision) 3 get [`Overloaded`](Self::Overloaded).
+    TooManyKeys {
+        /// Suggested pause in milliseconds; 0 if the client should choose.
+        retry_after_ms: u32,
+    },
 }
 
 impl Outcome {
@@ -109,6 +116,7 @@ impl Outcome {
             Self::OutOfOrder { .. }
                 | Self::Overloaded { .. }
                 | Self::DiskFull { .. }
+                | Self::TooManyKeys { .. }
                 | Self::Migrating
                 | Self::NotLeader { .. }
                 | Self::Fenced
@@ -136,6 +144,7 @@ impl Outcome {
             14 => Self::NoSession,
             15 => Self::Forbidden,
             16 => Self::DiskFull { retry_after_ms: r.u32()? },
+            17 => Self::TooManyKeys { retry_after_ms: r.u32()? },
             value => {
                 return Err(DecodeError::UnknownValue { field: "outcome", value });
             }
@@ -152,9 +161,9 @@ impl Outcome {
             }
             Self::Trapped { code } => w.u8(*code),
             Self::OutOfOrder { expected } => w.u64(expected.0),
-            Self::Overloaded { retry_after_ms } | Self::DiskFull { retry_after_ms } => {
-                w.u32(*retry_after_ms)
-            }
+            Self::Overloaded { retry_after_ms }
+            | Self::DiskFull { retry_after_ms }
+            | Self::TooManyKeys { retry_after_ms } => w.u32(*retry_after_ms),
             Self::NotLeader { leader } => write_leader(w, leader.as_ref())?,
             Self::TooLarge { bytes_max } => w.u32(*bytes_max),
             Self::Conflict
@@ -189,6 +198,7 @@ impl Outcome {
             Self::NoSession => 14,
             Self::Forbidden => 15,
             Self::DiskFull { .. } => 16,
+            Self::TooManyKeys { .. } => 17,
         }
     }
 }

@@ -28,8 +28,9 @@ pub struct Revision(pub u16);
 impl Revision {
     /// Revision of a client or node that announces none.
     pub const FIRST: Self = Self(1);
-    /// Revision of this crate. Revision 2 adds [`Outcome::DiskFull`].
-    pub const NEWEST: Self = Self(2);
+    /// Revision of this crate. Revision 2 adds [`Outcome::DiskFull`], and 3 adds
+    /// [`Outcome::TooManyKeys`].
+    pub const NEWEST: Self = Self(3);
 
     /// Returns the message with which a client announces this revision.
     #[must_use]
@@ -60,6 +61,9 @@ impl Revision {
     pub fn known_outcome(self, outcome: Outcome) -> Outcome {
         match outcome {
             Outcome::DiskFull { retry_after_ms } if self < Self(2) => {
+                Outcome::Overloaded { retry_after_ms }
+            }
+            Outcome::TooManyKeys { retry_after_ms } if self < Self(3) => {
                 Outcome::Overloaded { retry_after_ms }
             }
             known => known,

@@ -332,8 +332,8 @@ fn invalid_version_2_frames_are_refused() {
         Err(DecodeError::UnknownValue { field: "presence of a leader", value: 2 })
     );
     assert_eq!(
-        server(6, &[[0; 16].as_slice(), &[17]].concat()),
-        Err(DecodeError::UnknownValue { field: "outcome", value: 17 })
+        server(6, &[[0; 16].as_slice(), &[99]].concat()),
+        Err(DecodeError::UnknownValue { field: "outcome", value: 99 })
     );
     assert_eq!(
         server(9, &[[1; 16].as_slice(), b"\x01\x01"].concat()),
@@ -388,4 +388,19 @@ fn frames_of_release_ed451dc_keep_their_meaning() {
         }
         assert_eq!(ClientMessage::decode(&from_hex(hex.as_str().unwrap())), Ok(expected), "{name}");
     }
+}
+
+#[test]
+fn too_many_keys_is_known_from_revision_3_on() {
+    use quorate_protocol::v2::Revision;
+    let outcome = Outcome::TooManyKeys { retry_after_ms: 7 };
+    assert_eq!(
+        Revision(2).known_outcome(outcome.clone()),
+        Outcome::Overloaded { retry_after_ms: 7 }
+    );
+    let outcome = Revision(3).known_outcome(outcome);
+    let message = ServerMessage::QueryResponse { correlation: 1, applied_index: 0.into(), outcome };
+    let frame = message.encode().unwrap();
+    assert!(frame.ends_with(&[17, 0, 0, 0, 7]), "{frame:?}");
+    assert_eq!(ServerMessage::decode(&frame), Ok(message));
 }

@@ -1,23 +1,25 @@
 //! Exactly-once execution of commands with an idempotency key. They need no session, so a client can
-//! repeat them through any node.
-//!
-//! The replicated state keeps the response under the key for one to two periods of its lifetime. A
-//! lookup reads the present period and the last one, and older periods are deleted.
+//! repeat them through any node. [`crate::idempotency`] explains how long their responses stay.
+
+use std::ops::RangeInclusive;
 
 use quorate_protocol::v2::KeyLifetime;
 
+use super::commands::AllowedChange;
 use super::{EarlyExit, EntryExecutor};
 use crate::entry::KeyedCommandHeader;
-use crate::keys;
-use crate::module_input::tag;
-use crate::records::CachedResponse;
-use crate::result::{OperationResult, Refusal, Response};
-use crate::state::{Fault, Order, StateView as _, Visit, key_after};
+use crate::idempotency::{self, KeyLedger, LIFETIMES, STORED_BYTES_MAX};
+use crate::records::{self, CachedResponse, Record as _};
+use crate::result::{OperationResult, Refusal, Response, Shortage};
+use crate::state::{Fault, Visit, key_after};
+use crate::{keys, levels};
 
 /// Larger responses are not kept.
 const KEPT_BYTES_MAX: u64 = 16 << 10;
-/// Number of old responses that a command deletes. It adds one, so their number shrinks.
-const DELETED_MAX: usize = 4;
+/// Number of expired responses that a command deletes. It adds one, so their number shrinks.
+const DELETED_PER_COMMAND: usize = 4;
+/// Number of expired responses of each lifetime that `ExpireKeys` deletes.
+const DELETED_PER_EXPIRY: usize = 1024;
 
 impl EntryExecutor<'_> {
     pub(super) fn keyed_command(
@@ -26,16 +28,15 @@ impl EntryExecutor<'_> {
         payload: &[u8],
     ) -> Result<OperationResult, EarlyExit> {
         let KeyedCommandHeader { key, lifetime, fingerprint, module, session, client } = command;
-        let period = self.meta.time_us / period_us(*lifetime);
-        for period in [period, period.saturating_sub(1)] {
-            let response = keys::keyed_response(*lifetime, period, key);
-            let Some(cached) = self.records.read::<CachedResponse>(&response)? else { continue };
-            if cached.payload_hash != *fingerprint {
-                return Err(Refusal::Conflict.into());
-            }
-            if cached.response == Response::Void {
-                return Err(Refusal::Evicted.into());
-            }
+        let has_key_clock = self.level >= levels::KEY_CLOCK;
+        let mut ledger = KeyLedger::read(&self.records, *lifetime)?;
+        let periods = if has_key_clock {
+            ledger.periods(*lifetime)
+        } else {
+            let period = idempotency::period(*lifetime, idempotency::minute(self.meta.time_us));
+            period.saturating_sub(1)..=period
+        };
+        if let Some(cached) = self.keyed_response(command, periods.clone())? {
             return self.answer_from_cache(cached);
         }
         if let Some(session) = session
@@ -43,65 +44,113 @@ impl EntryExecutor<'_> {
         {
             return Err(Refusal::NoSession.into());
         }
-        if self.is_migrating() {
-            return Err(Refusal::Migrating.into());
-        }
-        if self.active.as_ref().is_none_or(|active| active.hash != *module) {
+        if !self.is_migrating() && self.active.as_ref().is_none_or(|it| it.hash != *module) {
             return Err(Refusal::Superseded.into());
         }
-        let bytes_max = self.limits.command_bytes_max;
-        if payload.len() as u64 > bytes_max {
-            return Err(Refusal::TooLarge { bytes_max }.into());
+        self.check_payload(payload.len())?;
+        self.check_budget()?;
+        if ledger.bytes >= STORED_BYTES_MAX {
+            return Err(Shortage::Keys.into());
         }
-        if self.module.budget.is_exhausted() {
-            return Err(Refusal::Overloaded.into());
-        }
+        // The stored response takes space. But clients must be able to delete data from a full disk.
+        let allowed = if has_key_clock { AllowedChange::Smaller } else { AllowedChange::NotLarger };
         self.module.context.set_client(Some(client.clone()).filter(|client| !client.is_empty()));
-        let call = self.call_event(*session, tag::COMMAND, |input| {
-            input.extend_from_slice(payload);
-        });
+        let call = self.run_command(*session, payload, allowed);
         self.module.context.set_client(None);
         let call = call?;
-        if self.refuses_growth && self.makes_data_larger(&call.changes.writes)? {
-            return Err(Refusal::Overloaded.into());
+        let response = self.response_to_keep(&call.response);
+        let cached = CachedResponse { payload_hash: *fingerprint, index: self.index, response };
+        let (key, value) =
+            (keys::keyed_response(*lifetime, *periods.end(), key), cached.to_bytes());
+        ledger.bytes += (key.len() + value.len()) as u64;
+        self.records.put_bytes(key, value);
+        self.delete_responses(*lifetime, *periods.start(), DELETED_PER_COMMAND, &mut ledger)?;
+        if has_key_clock {
+            self.records.put(keys::key_ledger(*lifetime), &ledger);
         }
-        let response = call.response;
-        let is_kept = response.bytes() <= KEPT_BYTES_MAX;
-        let kept = if is_kept { response.clone() } else { Response::Void };
-        let cached =
-            CachedResponse { payload_hash: *fingerprint, index: self.index, response: kept };
-        self.records.put(keys::keyed_response(*lifetime, period, key), &cached);
-        self.delete_old_responses(*lifetime, period)?;
         self.commit_call(call.changes)?;
-        Ok(OperationResult::Responded { index: self.index, response })
+        Ok(OperationResult::Responded { index: self.index, response: call.response })
     }
 
-    /// Deletes some responses from before the last period.
-    fn delete_old_responses(&mut self, lifetime: KeyLifetime, period: u64) -> Result<(), Fault> {
-        // Remember where to go on. A scan from the first period would walk over all deleted keys.
-        let begin = keys::keyed_responses_begin(lifetime);
-        let start = match self.records.get(&begin)? {
-            Some(start) => start.to_vec(),
-            None => keys::keyed_response(lifetime, 0, &[0; 16]),
-        };
-        let end = keys::keyed_response(lifetime, period.saturating_sub(1), &[0; 16]);
-        let mut old = Vec::new();
-        // Replicated time never goes back, so `start` is at most `end`.
-        self.records.scan(&start, Some(&end), Order::Ascending, &mut |key, _| {
-            old.push(key.to_vec());
-            if old.len() < DELETED_MAX { Visit::More } else { Visit::Stop }
-        })?;
-        if let Some(last) = old.last() {
-            self.records.put_bytes(begin, key_after(last));
+    /// Looks up the response to the key of a command.
+    fn keyed_response(
+        &self,
+        command: &KeyedCommandHeader,
+        periods: RangeInclusive<u64>,
+    ) -> Result<Option<CachedResponse>, EarlyExit> {
+        for period in periods.rev() {
+            let key = keys::keyed_response(command.lifetime, period, &command.key);
+            let Some(cached) = self.records.read::<CachedResponse>(&key)? else { continue };
+            if cached.payload_hash != command.fingerprint {
+                return Err(Refusal::Conflict.into());
+            }
+            if cached.response == Response::Void {
+                return Err(Refusal::Evicted.into());
+            }
+            return Ok(Some(cached));
         }
-        old.into_iter().for_each(|key| self.records.delete(key));
-        Ok(())
+        Ok(None)
     }
-}
 
-fn period_us(lifetime: KeyLifetime) -> u64 {
-    match lifetime {
-        KeyLifetime::Minutes => 300_000_000,
-        _ => 3_600_000_000,
+    /// [`Response::Void`] stands for a response that is too large. It tells the client that the command
+    /// took effect, so an error is cut instead.
+    fn response_to_keep(&self, response: &Response) -> Response {
+        let excess = response.bytes().saturating_sub(KEPT_BYTES_MAX) as usize;
+        match response {
+            _ if excess == 0 => response.clone(),
+            Response::ApplicationError { code, payload } if self.level >= levels::KEY_CLOCK => {
+                let payload = payload[..payload.len() - excess].to_vec();
+                Response::ApplicationError { code: *code, payload }
+            }
+            _ => Response::Void,
+        }
+    }
+
+    pub(super) fn expire_keys(&mut self, minutes: u32) -> Result<OperationResult, EarlyExit> {
+        if self.level < levels::KEY_CLOCK {
+            return Err(Refusal::Superseded.into());
+        }
+        for lifetime in LIFETIMES {
+            let mut ledger = KeyLedger::read(&self.records, lifetime)?;
+            ledger.minute = ledger.minute.saturating_add(minutes.into());
+            let oldest = *ledger.periods(lifetime).start();
+            self.delete_responses(lifetime, oldest, DELETED_PER_EXPIRY, &mut ledger)?;
+            self.records.put(keys::key_ledger(lifetime), &ledger);
+        }
+        Ok(OperationResult::Done)
+    }
+
+    /// Starts the key clock at the replicated time, so that the keys of lower levels stay valid.
+    pub(super) fn start_key_clock(&mut self) {
+        let minute = idempotency::minute(self.meta.time_us);
+        let ledger = KeyLedger { minute, bytes: 0, counted_from: self.index };
+        for lifetime in LIFETIMES {
+            self.records.put(keys::key_ledger(lifetime), &ledger);
+        }
+    }
+
+    /// Deletes at most `count` responses from before `period`, and subtracts them from `ledger`.
+    fn delete_responses(
+        &mut self,
+        lifetime: KeyLifetime,
+        period: u64,
+        count: usize,
+        ledger: &mut KeyLedger,
+    ) -> Result<(), Fault> {
+        let range = idempotency::responses_before(&self.records, lifetime, period)?;
+        let mut expired = Vec::new();
+        let visit = |key: Vec<u8>, cached: CachedResponse, bytes: usize| {
+            if cached.index >= ledger.counted_from {
+                ledger.bytes = ledger.bytes.saturating_sub((key.len() + bytes) as u64);
+            }
+            expired.push(key);
+            if expired.len() < count { Visit::More } else { Visit::Stop }
+        };
+        records::scan(&self.records, range, |key| Some(key.to_vec()), visit)?;
+        if let Some(last) = expired.last() {
+            self.records.put_bytes(keys::keyed_responses_begin(lifetime), key_after(last));
+        }
+        expired.into_iter().for_each(|key| self.records.delete(key));
+        Ok(())
     }
 }

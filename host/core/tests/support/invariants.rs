@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::codec::RecordReader;
+use quorate_core::idempotency::KeyLedger;
 use quorate_core::keys;
 use quorate_core::module_input::tag;
 use quorate_core::query;
@@ -31,14 +32,17 @@ fn records<R: Record>(state: &InMemoryState, prefix: u8) -> BTreeMap<&[u8], R> {
 pub(crate) fn check(state: &InMemoryState) {
     sessions(state);
     payloads(state);
+    key_ledgers(state);
     timers(state);
     modules(state);
     migrations(state);
     let known = [
         0, 1, 2, 3, 4, 0x0a, 0x0b, 0x0c, 0x0d, 0x10, 0x11, 0x12, 0x13, 0x14, 0x15, 0x16, 0x17, 0x18,
     ];
-    let known: BTreeSet<u8> =
-        known.into_iter().chain([0x20, 0x21, 0x30, 0x31, 0x32, 0x40, 0x50, 0x51, 0x52]).collect();
+    let known: BTreeSet<u8> = known
+        .into_iter()
+        .chain([0x19, 0x20, 0x21, 0x30, 0x31, 0x32, 0x40, 0x50, 0x51, 0x52])
+        .collect();
     let used: BTreeSet<u8> = state.0.keys().map(|key| key[0]).collect();
     assert!(used.is_subset(&known), "unknown prefix in {used:02x?}");
 }
@@ -107,6 +111,19 @@ fn sessions(state: &InMemoryState) {
         let session = SessionId(session.try_into().unwrap());
         assert!(state.0.contains_key(&keys::profile(session)));
         assert!(state.0.contains_key(&keys::creation_key(&CreationKey(key))));
+    }
+}
+
+/// The ledgers have the size of the responses to commands with an idempotency key.
+#[track_caller]
+fn key_ledgers(state: &InMemoryState) {
+    for (lifetime, ledger) in records::<KeyLedger>(state, 0x19) {
+        let counted = under(state, 0x17).filter(|(key, value)| {
+            let index = CachedResponse::from_bytes(value).unwrap().index;
+            key.starts_with(lifetime) && index >= ledger.counted_from
+        });
+        let bytes: usize = counted.map(|(key, value)| 1 + key.len() + value.len()).sum();
+        assert_eq!(ledger.bytes, bytes as u64);
     }
 }
 

@@ -5,21 +5,26 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_core::entry::Operation;
-use quorate_core::query;
 use quorate_core::records::FeatureLevels;
 use quorate_core::state::Fault;
+use quorate_core::{levels, query};
+use quorate_gateway::MemberLevels;
 use quorate_raft::network::announced::AnnouncedAddresses;
 use quorate_raft::network::peer_client::ask_levels;
 use quorate_raft::types::{Member, NodeId};
+use quorate_storage::BoxFuture;
 
 use super::context::NodeContext;
 
 /// Pause between two attempts.
-const PAUSE: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(500);
+/// Pause between two attempts of a takeover, for which clients wait.
+const TAKEOVER_PAUSE: Duration = Duration::from_millis(50);
 /// Time for the answer of a member.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// While this node leads, raises the feature levels to those that all members support.
+#[derive(Debug, Clone)]
 pub(super) struct LevelUpgrader {
     pub(super) node: NodeContext,
     pub(super) announced: AnnouncedAddresses,
@@ -45,7 +50,8 @@ impl LevelUpgrader {
         }
         let own = query::supported_levels(&*self.node.modules);
         let current = query::levels(&*self.node.state.view())?;
-        if higher_levels(current, [own]).is_none() {
+        // The takeover raises a lower level.
+        if current.core < levels::COMMON || higher_levels(current, [own]).is_none() {
             return Ok(());
         }
         let members = self.node.consensus.members();
@@ -69,6 +75,28 @@ impl LevelUpgrader {
             Err(error) => tracing::debug!(%error, "levels are not raised"),
         }
         Ok(())
+    }
+}
+
+impl MemberLevels for LevelUpgrader {
+    fn shared_core_level(&self) -> BoxFuture<'_, Option<u32>> {
+        let Self { node, announced } = self;
+        // A member of a new cluster may answer only after it has heard from the leader.
+        let ask_until_all_answer = async move {
+            loop {
+                if let Ok(supported) = ask(node, announced, &node.consensus.members()).await {
+                    return supported.iter().map(|levels| levels.core).min();
+                }
+                node.driver.sleep(TAKEOVER_PAUSE).await;
+            }
+        };
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                level = ask_until_all_answer => level,
+                () = node.driver.sleep(ANSWER_TIME_MAX) => None,
+            }
+        })
     }
 }
 

@@ -26,7 +26,7 @@ use quorate_raft::network::{Service, Transport};
 use quorate_raft::rpc::{Introduction, NodeName};
 use quorate_raft::start::{self, StartedRaft};
 use quorate_raft::types::{Member, NodeId};
-use quorate_raft::{Consensus, NodeFailure};
+use quorate_raft::{Consensus, NodeFailure, NotLeader};
 use quorate_runtime::drive::{Driver, TaskHandle};
 use quorate_runtime::metrics::Metrics;
 use quorate_storage::BoxFuture;
@@ -41,6 +41,7 @@ use super::consistency_checker::ConsistencyChecker;
 use super::contact::Contact;
 use super::context::NodeContext;
 use super::formation::Formation;
+use super::health::{self, Health, ReachedMembers};
 use super::levels::LevelUpgrader;
 use super::maintenance::{self, Maintenance};
 use super::members::Members;
@@ -182,6 +183,7 @@ impl RaftGroup {
             modules,
             local_node,
             other_cluster: OtherCluster::default(),
+            reached: ReachedMembers::default(),
             transport,
             apply_status,
             metrics,
@@ -233,6 +235,7 @@ impl RaftGroup {
         let maintenance = Maintenance {
             node: node.clone(),
             kept_log: peers.kept,
+            measured_peers: Default::default(),
             is_drained: members.is_drained.subscribe(),
         };
         let checker = ConsistencyChecker { node: node.clone(), gateway: gateway_handle.clone() };
@@ -243,6 +246,7 @@ impl RaftGroup {
             driver.task(gateway.run(client_events, admin_requests)),
             driver.task(migration::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(elections::report_failed(node.clone(), peers.votes)),
+            driver.task(health::report(node.clone())),
             driver.task(checker.run()),
             driver.task(upgrader.run()),
             driver.task(formation.run()),
@@ -299,6 +303,19 @@ impl RaftGroup {
         self.node.other_cluster.recent(self.node.driver.now())
     }
 
+    /// Returns the verdict on the health of this node, from its recent contacts.
+    pub fn health(&self) -> Health {
+        health::verdict(&self.node)
+    }
+
+    /// Waits until this node has applied every command that was acknowledged before the call.
+    ///
+    /// # Errors
+    /// If no majority confirms a leader within a few seconds, or this node is too far behind.
+    pub async fn catch_up(&self) -> Result<(), NotLeader> {
+        health::catch_up(&self.node).await
+    }
+
     pub fn members(&self) -> &Members {
         &self.members
     }
@@ -325,7 +342,7 @@ impl RaftGroup {
     pub async fn ready(&self) {
         const STEP: Duration = Duration::from_millis(20);
         loop {
-            let has_leader = self.consensus().leadership().leader.is_some();
+            let has_leader = self.health().leader.is_some();
             let is_genesis_complete =
                 matches!(query::genesis_mark(&*self.state().view()), Ok(Some(_)));
             if has_leader && is_genesis_complete && !self.leads_without_serving() {
@@ -441,6 +458,7 @@ fn peer_service(members: &Members, genesis: [u8; 32], loader: Loader) -> PeerSer
     let adding = members.clone();
     PeerService::new(PeerServiceDeps {
         raft: node.consensus.raft().clone(),
+        last_appends: node.consensus.last_appends(),
         local_node: node.local_node.clone(),
         log: node.log.clone(),
         state: node.state.clone(),

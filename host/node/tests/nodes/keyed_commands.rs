@@ -2,16 +2,20 @@
 
 use crate::memory;
 
+use std::time::Duration;
+
 use memory::tally::Tally;
-use memory::{ClientConnection, Cluster};
+use memory::{ClientConnection, Cluster, wait_until};
+use quorate_core::idempotency::StoredKeys;
 use quorate_core::stored_modules::hash_of;
+use quorate_core::{levels, query};
 use quorate_gateway::client_socket::Caller;
 use quorate_protocol::v2::{
     ClientMessage, Consistency, KeyLifetime, Outcome, ServerMessage, SessionCloseReason,
 };
 
 /// Counts a name.
-fn count(key: u8, name: &[u8]) -> ClientMessage {
+pub(crate) fn count(key: u8, name: &[u8]) -> ClientMessage {
     ClientMessage::KeyedCommand {
         correlation: 7,
         key: [key; 16],
@@ -28,7 +32,7 @@ fn counted(count: u64) -> Outcome {
     Outcome::Success { payload: [&[1][..], &count.to_le_bytes()].concat() }
 }
 
-async fn call(client: &mut ClientConnection, message: ClientMessage) -> Outcome {
+pub(crate) async fn call(client: &mut ClientConnection, message: ClientMessage) -> Outcome {
     client.send(message).await;
     match client.next().await {
         ServerMessage::QueryResponse { correlation: 7, outcome, .. } => outcome,
@@ -63,6 +67,59 @@ async fn repeated_command_takes_effect_once_across_a_leader_change() {
         payload: b"a".to_vec(),
     };
     assert_eq!(call(&mut client, query).await, counted(2), "a query needs no session either");
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_cluster_serves_at_the_newest_level() {
+    let cluster = start().await;
+    let leader = &cluster.hosts[&cluster.leader().await];
+    let levels = query::levels(&*leader.group.state().view()).unwrap();
+    assert_eq!(levels.core, levels::NEWEST);
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_outlasts_jumps_of_all_clocks() {
+    const HOUR_US: i64 = 3_600_000_000;
+    let mut cluster = start().await;
+    assert_eq!(call(&mut cluster.connect().await, count(0, b"a")).await, counted(1));
+    // Replicated time follows a small jump after ten seconds or an election, and a large one after a minute.
+    for (key, (hours, has_election)) in (1..).zip([(3, false), (72, false), (3, true)]) {
+        let time_us = |cluster: &Cluster| {
+            let views = cluster.hosts.values().map(|host| host.group.state().view());
+            views.map(|view| query::meta(&*view).unwrap().time_us).max().unwrap()
+        };
+        let before_us = time_us(&cluster);
+        cluster.hosts.values().for_each(|host| host.driver.shift_wall_clock(hours * HOUR_US));
+        let first = call(&mut cluster.connect().await, count(key, b"b")).await;
+        if has_election {
+            let leader = cluster.leader().await;
+            cluster.kill_node(leader).await;
+            cluster.new_leader(leader).await;
+        }
+        tokio::time::sleep(Duration::from_secs(if hours > 24 { 65 } else { 12 })).await;
+        let mut client = cluster.connect().await;
+        assert_eq!(call(&mut client, count(key, b"b")).await, first, "{hours} h");
+        assert_eq!(call(&mut client, count(0, b"a")).await, counted(1), "{hours} h");
+        assert!(time_us(&cluster) >= before_us + (hours * HOUR_US) as u64, "the time has jumped");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn response_stays_for_its_lifetime_and_goes_away_without_commands() {
+    let cluster = start().await;
+    let mut command = count(1, b"a");
+    if let ClientMessage::KeyedCommand { lifetime, .. } = &mut command {
+        *lifetime = KeyLifetime::Minutes;
+    }
+    assert_eq!(call(&mut cluster.connect().await, command.clone()).await, counted(1));
+    tokio::time::sleep(Duration::from_secs(6 * 60)).await;
+    assert_eq!(call(&mut cluster.connect().await, command).await, counted(1));
+    tokio::time::sleep(Duration::from_secs(4 * 60)).await;
+    wait_until("no node stores a key", || {
+        let mut views = cluster.hosts.values().map(|host| host.group.state().view());
+        views.all(|view| StoredKeys::of(&*view).unwrap() == StoredKeys::None)
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
