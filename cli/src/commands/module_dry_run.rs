@@ -176,7 +176,7 @@ fn add_data_check(check: Option<&DataCheckReport>, fields: &mut Vec<(&'static st
 
 fn add_replay(replay: &ReplayReport, fields: &mut Vec<(&'static str, String)>) {
     let ReplayReport { from, to, entries, commands, repeated, queries, differing, .. } = replay;
-    if entries + repeated + queries == 0 {
+    if commands + repeated + queries + differing == 0 && replay.diverged_at.is_none() {
         let text = "NOTHING was compared, because there were no recent commands or queries";
         fields.push(("answers", text.to_owned()));
         return;
@@ -198,16 +198,28 @@ fn add_replay(replay: &ReplayReport, fields: &mut Vec<(&'static str, String)>) {
     }
     fields.push(("repeated", format!("{repeated} earlier commands, {queries} queries")));
     fields.push(("answers", format!("{differing} differ")));
-    for AnswerDifference { to, was, would } in &replay.differences {
-        fields.push(("", format!("{to}: {was} -> {would}")));
-    }
-    let more = differing.saturating_sub(replay.differences.len() as u64);
-    if more > 0 {
-        fields.push(("", format!("and {more} more")));
+    add_differences(&replay.differences, *differing, fields);
+    if replay.extended > 0 {
+        fields.push(("new fields", format!("in {} answers, which is no error", replay.extended)));
+        add_differences(&replay.extensions, replay.extended, fields);
     }
     fields.push(("fuel of commands", format!("{} -> {}", replay.fuel_was, replay.fuel_would)));
     if replay.traps_was + replay.traps_would > 0 {
         fields.push(("traps", format!("{} -> {}", replay.traps_was, replay.traps_would)));
+    }
+}
+
+fn add_differences(
+    shown: &[AnswerDifference],
+    count: u64,
+    fields: &mut Vec<(&'static str, String)>,
+) {
+    for AnswerDifference { to, was, would } in shown {
+        fields.push(("", format!("{to}: {was} -> {would}")));
+    }
+    let more = count.saturating_sub(shown.len() as u64);
+    if more > 0 {
+        fields.push(("", format!("and {more} more")));
     }
 }
 
@@ -312,6 +324,18 @@ mod tests {
         untried.replay = Some(ReplayReport::default());
         assert!(format_report(&untried).contains("NOTHING was compared"));
         assert!(problem(&untried).is_none());
+    }
+
+    #[test]
+    fn new_fields_are_shown_and_are_no_error() {
+        let mut extended = report();
+        if let Some(replay) = &mut extended.replay {
+            replay.extended = std::mem::take(&mut replay.differing);
+            replay.extensions = std::mem::take(&mut replay.differences);
+        }
+        let text = format_report(&extended);
+        assert!(text.contains("in 2 answers") && text.contains("1003:4"), "{text}");
+        assert!(problem(&extended).is_none());
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! modules logged and the activations that failed.
 
 mod activation;
+mod added_fields;
 mod data_check;
 mod dry_run;
 mod error;

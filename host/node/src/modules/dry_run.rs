@@ -45,7 +45,7 @@ const MIGRATION_BYTES_MAX: u64 = 256 << 20;
 const KEYS_PER_TIME_CHECK: u64 = 4096;
 /// Stack of the dry run's thread. The apply thread has the same.
 const STACK_BYTES: usize = 16 << 20;
-/// Index of the entries that only a dry run applies. No entry of the log has it.
+/// Index of the activation and the queries of a dry run. No entry of the log has it.
 pub(super) const INDEX: u64 = u64::MAX - 1;
 
 /// The result of a dry run.
@@ -142,6 +142,12 @@ pub struct ReplayReport {
     pub differing: u64,
     /// The first of them.
     pub differences: Vec<AnswerDifference>,
+    /// Number of answers that only have new fields. They do not count as different.
+    #[serde(default)]
+    pub extended: u64,
+    /// The first of them.
+    #[serde(default)]
+    pub extensions: Vec<AnswerDifference>,
     #[serde(with = "text")]
     pub fuel_was: u64,
     #[serde(with = "text")]
@@ -346,7 +352,7 @@ impl<'a> DryRun<'a> {
         index: u64,
     ) -> Result<(MigrationReport, ReplayComparison<'_>), Error> {
         let copy = self.copy_with_module(Arc::clone(&view));
-        let states = ReplayComparison::new(self, Arc::clone(&view), Arc::clone(&copy));
+        let states = ReplayComparison::new(self, Arc::clone(&view), Arc::clone(&copy))?;
         let started = self.deps.driver.now();
         let activation = self.activate(&copy).await?;
         let took = self.deps.driver.now().saturating_duration_since(started);
@@ -396,7 +402,7 @@ impl<'a> DryRun<'a> {
         if let Some(OperationResult::NotActivated(why)) = applied.results.first() {
             return Ok(Err(format!("the activation fails: {}", self.explain(why))));
         }
-        Ok(Ok(ReplayComparison::new(self, flushed, copy)))
+        Ok(Ok(ReplayComparison::new(self, flushed, copy)?))
     }
 
     /// Copies `base` and stores the module there.
@@ -417,6 +423,7 @@ impl<'a> DryRun<'a> {
     /// Activates the module in `copy`, with all steps of its migration. The result has the fuel of
     /// all steps and the outcome of the last.
     async fn activate(&self, copy: &Arc<ScratchState>) -> Result<TrialActivation, Error> {
+        let time_us = query::meta(&**copy)?.time_us;
         let mut applied = self.apply(copy, INDEX, &self.entry(self.candidate.operation.clone()))?;
         if let Some(OperationResult::Refused(_)) = applied.results.first() {
             return Ok(TrialActivation::Migrating);
@@ -445,24 +452,26 @@ impl<'a> DryRun<'a> {
                 applied.results = step.results;
             }
         }
+        // The active module does not get these entries, but both modules must see the same time.
+        copy.change_meta(|meta| meta.time_us = time_us)?;
         Ok(TrialActivation::Ended(Box::new(applied)))
     }
 
-    /// Encodes an entry that is not in the log, for [`INDEX`].
-    pub(super) fn entry(&self, operation: Operation) -> Vec<u8> {
+    /// Returns an entry that is not in the log.
+    pub(super) fn entry(&self, operation: Operation) -> Entry {
         // With time 0, the replicated clock advances by a microsecond.
         let seed = self.deps.driver.random();
-        Entry { time_us: 0, seed, operations: vec![operation] }.encode()
+        Entry { time_us: 0, seed, operations: vec![operation] }
     }
 
     pub(super) fn apply(
         &self,
         copy: &Arc<ScratchState>,
         index: u64,
-        entry: &[u8],
+        entry: &Entry,
     ) -> Result<EntryResult, Fault> {
         let base: Arc<dyn StateView> = copy.clone();
-        let mut applied = apply(&base, &self.modules, index, entry)?;
+        let mut applied = apply(&base, &self.modules, index, &entry.encode())?;
         copy.write(std::mem::take(&mut applied.writes));
         Ok(applied)
     }

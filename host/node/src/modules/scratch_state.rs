@@ -5,7 +5,9 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::overlay::{Overlay, get_through, scan_through};
+use quorate_core::records::{Record as _, StateMeta};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
+use quorate_core::{keys, query};
 
 /// Writes stay in memory, on top of a state that does not change. Counts what a module reads and
 /// writes.
@@ -40,6 +42,13 @@ impl ScratchState {
             }
         }
         self.bytes_written.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(super) fn change_meta(&self, change: impl FnOnce(&mut StateMeta)) -> Result<(), Fault> {
+        let mut meta = query::meta(self)?;
+        change(&mut meta);
+        self.write([(keys::META.to_vec(), Some(meta.to_bytes().into()))]);
+        Ok(())
     }
 
     /// Returns an upper bound for the memory that the writes take.

@@ -1,5 +1,6 @@
 //! Dry runs of a deployment, on a copy of the leader's data.
 
+use crate::keyed_commands::{call, count};
 use crate::memory;
 use crate::modules::{at_leader, leader};
 
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use memory::tally::{PANICS, Tally, counted};
 use memory::{ClientConnection, Cluster, ModuleFaults};
+use quorate_core::stored_modules::hash_of;
 use quorate_node::admin::hex;
 use quorate_node::modules::{DryRunReport, Mode, ModuleManager};
 use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
@@ -95,6 +97,54 @@ async fn dry_run_repeats_commands_since_the_last_flush_and_compares_responses() 
     client.call(31, b"name-0".to_vec()).await;
     let replay = dry_run(manager, &same).await.replay.unwrap();
     assert_eq!((replay.commands, replay.differing), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_compares_commands_with_an_idempotency_key() {
+    let (cluster, mut client) = start(&[], &Arc::default()).await;
+    for key in [1, 2, 3] {
+        call(&mut client, count(key, b"a")).await;
+    }
+    let host = leader(&cluster).await;
+    let manager = host.group.modules();
+    let same = Tally { padding: 10, ..Tally::new(1, 1) };
+    for (commands, repeated) in [(3, 0), (0, 3)] {
+        for (module, differing) in [(&same, 0), (&Tally::new(6, 1), 3)] {
+            let replay = dry_run(manager, module).await.replay.unwrap();
+            let found = (replay.commands, replay.repeated, replay.differing);
+            assert_eq!(found, (commands, repeated, differing), "{replay:?}");
+        }
+        host.group.state().flush_memtable().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_gives_both_modules_the_same_time_index_and_random_numbers() {
+    let (cluster, mut client) = start(&[], &Arc::default()).await;
+    // The sum of the first 32 bytes of the input.
+    let step = "(i64.add
+        (i64.add (i64.load (i32.const 65536)) (i64.load (i32.const 65544)))
+        (i64.add (i64.load (i32.const 65552)) (i64.load (i32.const 65560))))";
+    let module = Tally { step, ..Tally::new(1, 1) };
+    crate::modules::deploy(&at_leader(&cluster).await, &module).await.unwrap();
+    client.call(1, b"a".to_vec()).await;
+    let mut keyed = count(1, b"a");
+    if let ClientMessage::KeyedCommand { module: hash, .. } = &mut keyed {
+        *hash = hash_of(&module.wasm()).0;
+    }
+    assert!(matches!(call(&mut client, keyed).await, Outcome::Success { .. }));
+    let host = leader(&cluster).await;
+    let manager = host.group.modules();
+    // At first, the module is newer than the last flush, so the commands cannot be replayed there.
+    for is_complete in [false, true] {
+        let same = Tally { padding: 10, ..module.clone() };
+        for (module, differing) in [(&same, 0), (&Tally::new(1, 1), 2)] {
+            let replay = dry_run(manager, module).await.replay.unwrap();
+            let found = (replay.complete, replay.repeated, replay.differing);
+            assert_eq!(found, (is_complete, 2, differing), "{replay:?}");
+        }
+        host.group.state().flush_memtable().await.unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -45,7 +45,7 @@ pub(crate) fn request(hash: ModuleHash) -> ActivationRequest {
     }
 }
 
-async fn deploy(manager: &ModuleManager, module: &Tally) -> Result<ActivatedModule, Error> {
+pub(crate) async fn deploy(manager: &ModuleManager, module: &Tally) -> Result<ActivatedModule, Error> {
     let uploaded = manager.upload(module.wasm()).await?;
     manager.activate(&request(uploaded.hash)).await
 }

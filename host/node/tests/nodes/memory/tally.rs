@@ -15,6 +15,8 @@ pub struct Tally {
     pub migrate: &'static str,
     /// Code that runs at the end of the migration to the previous version.
     pub migrate_down: &'static str,
+    /// Code for the number that a command adds to a count.
+    pub step: &'static str,
     /// Length of a value that the module can decode. `None` if it cannot check its data. Its values have 8
     /// bytes.
     pub value_bytes: Option<u32>,
@@ -32,6 +34,7 @@ impl Tally {
             migrates_down_to: Vec::new(),
             migrate: "",
             migrate_down: "",
+            step: "(i64.const 1)",
             value_bytes: None,
             padding: 0,
         }
@@ -58,6 +61,7 @@ impl Tally {
                 self.value_bytes.map_or("", |_| "(export \"quorate_check_data\")"),
             )
             .replace("{VALUE_BYTES}", &self.value_bytes.unwrap_or(8).to_string())
+            .replace("{STEP}", self.step)
             .replace("{MIGRATE}", self.migrate)
             .replace("{DOWN}", self.migrate_down);
         let mut wasm = wat::parse_str(source).expect("the module is well-formed");
