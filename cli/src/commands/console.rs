@@ -6,6 +6,7 @@
 
 use std::cell::RefCell;
 use std::convert::Infallible;
+use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
@@ -30,6 +31,7 @@ use tokio::time::{Duration, Instant};
 
 use crate::args::GlobalArgs;
 use crate::arguments::CallKind;
+use crate::commands::cluster_status::ClusterReport;
 use crate::commands::serve::driver;
 use crate::error::{CliError, Slug};
 use crate::http::{self, RequestError};
@@ -43,6 +45,8 @@ use crate::topology::discover;
 const BODY_BYTES_MAX: usize = 64 << 20;
 /// Time for a node to answer. Activating a module can take this long.
 const NODE_TIME_MAX: Duration = Duration::from_secs(60);
+/// Time for the status of all nodes. Meanwhile the page shows the previous one.
+const STATUS_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The page, as paths with their types and contents.
 const FILES: [(&str, &str, &str); 9] = [
@@ -57,10 +61,13 @@ const FILES: [(&str, &str, &str); 9] = [
     ("/pages.js", "text/javascript", include_str!("../../console/pages.js")),
 ];
 
+/// `quorate dev` uses this port, too.
+const DEFAULT_PORT: u16 = 7451;
+
 #[derive(Debug, Args)]
 pub(crate) struct ConsoleArgs {
-    /// Port of the page
-    #[arg(long, default_value_t = 7451)]
+    /// Port of the page; if the default port is in use, a free one
+    #[arg(long, default_value_t = DEFAULT_PORT)]
     port: u16,
 }
 
@@ -70,7 +77,7 @@ pub(crate) async fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result<Exit
         CliError::new(Exit::REFUSED, Slug::CannotListen, format!("listen on {address}: {error}"))
             .hint("choose another port with --port")
     };
-    let listener = TcpListener::bind(address).await.map_err(cannot_listen)?;
+    let listener = listen(address, DEFAULT_PORT).await.map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
     let secret = hex(&driver()?.random::<16>());
     print(&format!("console http://{address}/?key={secret}"))?;
@@ -86,6 +93,16 @@ pub(crate) async fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result<Exit
             Some(()) = connections.next() => {}
             _ = signals.next() => return Ok(Exit::OK),
         }
+    }
+}
+
+/// Listens on `address`. If its port is the default one and is in use, takes a free port.
+async fn listen(address: SocketAddr, default_port: u16) -> std::io::Result<TcpListener> {
+    match TcpListener::bind(address).await {
+        Err(error) if error.kind() == ErrorKind::AddrInUse && address.port() == default_port => {
+            TcpListener::bind((address.ip(), 0)).await
+        }
+        bound => bound,
     }
 }
 
@@ -141,7 +158,7 @@ impl Console<'_> {
             return self.ask_node(path, method, body).await;
         }
         let answer = match &*path {
-            "/members" => self.members().await?,
+            "/status" => self.status().await?,
             "/command" => self.call(&body, CallKind::Command).await?,
             "/query" => self.call(&body, CallKind::Query).await?,
             _ => return Err(CliError::input(format!("there is no {path}"))),
@@ -149,16 +166,12 @@ impl Console<'_> {
         Ok((StatusCode::OK, "application/json", answer.to_string().into()))
     }
 
-    async fn members(&self) -> Result<serde_json::Value, Box<CliError>> {
-        let deadline = Instant::now() + self.options.timeout;
-        let topology = discover(self.options, deadline).await?.topology;
-        let leader = topology.leader.map(|leader| leader.to_string());
-        let members = topology.members.iter();
-        let members =
-            members.map(|member| json!({ "id": member.node.to_string(), "client": member.client }));
-        let answer = json!({ "leader": leader, "members": members.collect::<Vec<_>>() });
-        self.members.replace(topology.members);
-        Ok(answer)
+    /// Returns the report of `quorate cluster status`.
+    async fn status(&self) -> Result<serde_json::Value, Box<CliError>> {
+        let deadline = Instant::now() + self.options.timeout.min(STATUS_TIME_MAX);
+        let report = ClusterReport::ask(self.options, deadline).await?;
+        self.members.replace(report.addresses());
+        Ok(json!(report))
     }
 
     /// Passes a request on to the admin API of a node. `path` begins with its id.
@@ -222,6 +235,16 @@ fn is_own_page(headers: &HeaderMap, port: u16) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_the_default_port_gives_way_to_another_program() {
+        let other = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
+        let taken = other.local_addr().expect("an address");
+        let console = listen(taken, taken.port()).await.expect("another port");
+        assert_ne!(console.local_addr().ok(), Some(taken));
+        let refused = listen(taken, 0).await.map(drop).map_err(|error| error.kind());
+        assert_eq!(refused, Err(ErrorKind::AddrInUse));
+    }
 
     #[test]
     fn requests_need_the_secret() {
