@@ -10,14 +10,15 @@ use futures::future::BoxFuture;
 use quorate_client::protocol::v2::{ClientMessage, ServerMessage};
 use quorate_client::{NodeConnection, Transport, TransportError};
 use quorate_gateway::client_socket::{ClientSocket, ClientSocketEvent, ConnectionId};
+use quorate_runtime::drive::spawn;
 use tokio::sync::mpsc;
 
 use crate::memory_node::client_endpoint;
 use crate::network::{BreakSignal, Network, NodeEnd, Packet, PipeReceiver, PipeSender};
 use crate::trace::{Party, Trace};
 
-/// Connections of clients to a node, with the ids of the clients.
-pub type Clients = Arc<Mutex<BTreeMap<ConnectionId, (u64, PipeSender)>>>;
+/// Connections of clients to a node, with their other ends. The HTTP API of a node is a client, too.
+pub type Clients = Arc<Mutex<BTreeMap<ConnectionId, (Party, PipeSender)>>>;
 
 /// The client socket of one node.
 pub struct SimulatedClientSocket {
@@ -35,8 +36,10 @@ impl fmt::Debug for SimulatedClientSocket {
 impl ClientSocket for SimulatedClientSocket {
     fn send(&self, id: ConnectionId, frame: Bytes) {
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((client, pipe)) = clients.get_mut(&id) else {
-            return;
+        let (client, pipe) = match clients.get_mut(&id) {
+            Some((Party::Client(client), pipe)) => (client, pipe),
+            Some((Party::Node(_), pipe)) => return pipe.send(Packet::Frame(frame)),
+            None => return,
         };
         let message = ServerMessage::decode(&frame);
         if let Ok(
@@ -83,7 +86,7 @@ impl ClientSocket for SimulatedClientSocket {
 pub struct ClientTransport {
     pub network: Network,
     pub trace: Trace,
-    pub client: u64,
+    pub client: Party,
 }
 
 impl Transport for ClientTransport {
@@ -100,35 +103,30 @@ impl Transport for ClientTransport {
             let known = this.network.known_nodes();
             let node = known.into_iter().find(|node| client_endpoint(*node) == endpoint);
             let node = node.ok_or_else(refused)?;
-            let (near, far) = (Party::Client(this.client), Party::Node(node));
+            let (near, far) = (this.client, Party::Node(node));
             this.trace.event(near, format_args!("connects to {far}"));
             this.network.deliver(near, far, 0).await;
             let target = this.network.node(node).ok_or_else(refused)?;
             this.trace.event(near, format_args!("is connected to {far}"));
-            Ok(open(&this.network, near, far, this.client, target))
+            Ok(open(&this.network, near, far, target))
         })
     }
 }
 
-fn open(
-    network: &Network,
-    near: Party,
-    far: Party,
-    client: u64,
-    target: NodeEnd,
-) -> NodeConnection {
+fn open(network: &Network, near: Party, far: Party, target: NodeEnd) -> NodeConnection {
     let connection = network.connect(near, far);
     let id = network.new_connection_id();
     let (to_client, from_client) = connection.far;
-    target.clients.lock().unwrap_or_else(PoisonError::into_inner).insert(id, (client, to_client));
+    target.clients.lock().unwrap_or_else(PoisonError::into_inner).insert(id, (near, to_client));
     let driver = target.driver.clone();
-    driver.task(serve(target, id, network.clone(), client, from_client));
+    driver.task(serve(target, id, network.clone(), near, from_client));
 
     let (outgoing, frames) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
     let (answers, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
     let (to_node, from_node) = connection.near;
-    tokio::spawn(send(frames, to_node, connection.broken.clone()));
-    tokio::spawn(receive(from_node, answers, connection.broken));
+    // If the client is a node, these tasks end and pause with it.
+    spawn(send(frames, to_node, connection.broken.clone()));
+    spawn(receive(from_node, answers, connection.broken));
     NodeConnection { outgoing, incoming }
 }
 
@@ -137,14 +135,16 @@ async fn serve(
     node: NodeEnd,
     id: ConnectionId,
     network: Network,
-    client: u64,
+    client: Party,
     mut frames: PipeReceiver,
 ) {
-    let remote = Party::Client(client).to_string();
+    let remote = client.to_string();
     // The gateway ends only with the node, which ends this task too.
     let _ = node.events.send(ClientSocketEvent::Connected { id, remote, caller: None }).await;
     while let Some(Packet::Frame(frame)) = frames.receive().await {
-        if let Ok(ClientMessage::Command { request, .. }) = ClientMessage::decode(&frame) {
+        if let Party::Client(client) = client
+            && let Ok(ClientMessage::Command { request, .. }) = ClientMessage::decode(&frame)
+        {
             network.count_command(client, request.0);
         }
         let _ = node.events.send(ClientSocketEvent::Message { id, frame }).await;

@@ -29,6 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::client_socket::{Clients, SimulatedClientSocket};
 use crate::deployments::{Deployments, PROBE, SharedCodeCache};
+use crate::http::NodeApi;
 use crate::invariants::Invariants;
 use crate::memory_node::{self, raft_address};
 use crate::network::{Network, NodeEnd};
@@ -75,6 +76,8 @@ pub struct Cluster {
     bad_clock: u64,
     /// Difference between the fastest of the other wall clocks and the clock of the simulation.
     good_ahead_us: Arc<AtomicI64>,
+    /// Sum of the jumps of all wall clocks.
+    jumped_us: i64,
 }
 
 struct Node {
@@ -108,6 +111,7 @@ impl Node {
 struct Running {
     driver: Driver,
     group: RaftGroup,
+    http: NodeApi,
 }
 
 impl Cluster {
@@ -146,6 +150,7 @@ impl Cluster {
             log_ends: BTreeMap::new(),
             bad_clock,
             good_ahead_us,
+            jumped_us: 0,
         };
         cluster.update_good_clocks();
         cluster
@@ -177,10 +182,12 @@ impl Cluster {
         };
         self.trace.event(name, format_args!("started at {raft}"));
         self.invariants.watch(id, &driver, &group);
-        let end = NodeEnd { driver: driver.clone(), service: group.service(), events, clients };
+        let http = NodeApi::start(id, &driver, &group, &self.network, &self.trace);
+        let service = group.service();
+        let end = NodeEnd { driver: driver.clone(), service, events, clients, http: http.api() };
         self.network.attach(id, raft, end);
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
-        node.running = Some(Running { driver, group });
+        node.running = Some(Running { driver, group, http });
     }
 
     /// Starts all nodes that do not run, or have failed.
@@ -348,9 +355,10 @@ impl Cluster {
         let name = Party::Node(id);
         self.trace.event(name, "is stopping");
         let (stopped, stop) = oneshot::channel();
-        let group = running.group;
+        let (group, http) = (running.group, running.http);
         running.driver.task(async move {
             group.transfer_leadership(TRANSFER_TIME).await;
+            http.stop().await;
             // The receiver still waits.
             let _ = stopped.send(group.stop().await);
         });
@@ -454,6 +462,19 @@ impl Cluster {
         }
     }
 
+    /// Moves the wall clocks of all nodes.
+    pub fn shift_all_wall_clocks(&mut self, by_us: i64) {
+        self.trace.event("fault", format_args!("all wall clocks moved by {by_us} us"));
+        self.jumped_us += by_us;
+        for node in self.nodes.values_mut() {
+            node.wall_offset_us += by_us;
+            if let Some(running) = &node.running {
+                running.driver.shift_wall_clock(by_us);
+            }
+        }
+        self.update_good_clocks();
+    }
+
     /// Returns the last flushed index of a running node.
     pub fn durable_applied(&self, id: u64) -> Option<u64> {
         let durable = self.group(id)?.state().durable_applied()?;
@@ -510,7 +531,9 @@ impl Cluster {
         let id = invited.node_id;
         self.trace.event(Party::Node(id), format_args!("is invited, and replaces {replaces:?}"));
         let token = invited.join.parse().expect("a token");
-        self.nodes.insert(id, Node::new(id, Some(token), &mut self.random));
+        let mut node = Node::new(id, Some(token), &mut self.random);
+        node.wall_offset_us += self.jumped_us;
+        self.nodes.insert(id, node);
         self.update_good_clocks();
         Some(id)
     }

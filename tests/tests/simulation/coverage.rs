@@ -12,7 +12,7 @@ pub const LINE: &str = "covered: ";
 pub struct Coverage(BTreeMap<String, u64>);
 
 /// Events with their smallest number in [`crate::MANY_SEEDS`] runs.
-const REQUIRED: [(&str, u64); 40] = [
+const REQUIRED: [(&str, u64); 48] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
     ("answered: fail", 100),
@@ -32,6 +32,14 @@ const REQUIRED: [(&str, u64); 40] = [
     ("deploy: module-migration-failed", 5),
     ("deploy: module-state-version", 5),
     ("deploy: not-leader", 5),
+    ("http: answered command repeated", 500),
+    ("http: applied no", 200),
+    ("http: applied unknown", 50),
+    ("http: command repeated", 200),
+    ("http: event received", 1_000),
+    ("http: given up after attempts without effect", 20),
+    ("http: session ended", 5),
+    ("http: stream continued", 200),
     ("memtables at their limit", 1),
     ("leader elected", 500),
     ("leader removed", 5),

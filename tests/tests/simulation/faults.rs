@@ -64,13 +64,14 @@ enum Fault {
     CrashReceiver,
     CrashSender,
     ShiftClock,
+    ShiftAllClocks,
     CopyNode,
     SilenceClient,
     CutClients,
 }
 
 /// Random faults. A repeated fault is more likely.
-const RANDOM: [Fault; 56] = [
+const RANDOM: [Fault; 59] = [
     Fault::Partition(Shape::LeaderInMinority),
     Fault::Partition(Shape::LeaderInMajority),
     Fault::Partition(Shape::EachAlone),
@@ -124,6 +125,9 @@ const RANDOM: [Fault; 56] = [
     Fault::CrashSender,
     Fault::ShiftClock,
     Fault::ShiftClock,
+    Fault::ShiftAllClocks,
+    Fault::ShiftAllClocks,
+    Fault::ShiftAllClocks,
     Fault::CopyNode,
     Fault::SilenceClient,
     Fault::CutClients,
@@ -222,6 +226,7 @@ impl Faults {
                 self.crash_in_transfer(fault, cluster).await;
             }
             Fault::ShiftClock => self.shift_clock(cluster),
+            Fault::ShiftAllClocks => self.shift_all_clocks(cluster).await,
             Fault::CopyNode => {
                 // A copy detects the original node only if that node can answer.
                 self.heal(cluster).await;
@@ -426,6 +431,23 @@ impl Faults {
         let seconds = [1, 60, 3_600][self.below(3) as usize];
         let by_us = seconds * 1_000_000 * if self.below(2) == 0 { 1 } else { -1 };
         cluster.shift_wall_clock(by_us);
+    }
+
+    /// Moves all clocks by more than the lifetime of an idempotency key. Replicated time follows at the next
+    /// election, after ten seconds, or after a minute if the jump is longer than a day.
+    async fn shift_all_clocks(&mut self, cluster: &mut Cluster) {
+        // The token of an invited node would expire.
+        self.heal(cluster).await;
+        for _ in 0..=self.below(2) {
+            let minutes = [-180, 15, 180, 180, 3 * 24 * 60][self.below(5) as usize];
+            cluster.shift_all_wall_clocks(minutes * 60_000_000);
+            self.wait(100, 1_000).await;
+            if let Some(leader) = cluster.leader().filter(|_| self.below(3) > 0) {
+                cluster.kill(leader).await;
+                self.wait(1_000, 3_000).await;
+                cluster.start(leader).await;
+            }
+        }
     }
 
     async fn cut_clients(&mut self, fault: Fault, cluster: &Cluster) {

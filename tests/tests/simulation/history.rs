@@ -23,6 +23,8 @@ struct Events {
     /// Commands by number.
     commands: BTreeMap<u64, Command>,
     reads: Vec<Read>,
+    /// Commands that must have taken effect, even if their outcome is unknown.
+    said_applied: Vec<u64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -130,6 +132,11 @@ impl History {
             command.returned = returned;
             self.trace.count(format_args!("answered: {}", command.action.name()));
         }
+    }
+
+    /// Records that a node said `applied: "yes"` about a command, without its response.
+    pub fn said_applied(&self, number: u64) {
+        self.events().said_applied.push(number);
     }
 
     /// Returns the number of commands with a known outcome.

@@ -12,6 +12,7 @@ mod coverage;
 mod deployments;
 mod faults;
 mod history;
+mod http;
 mod invariants;
 #[allow(dead_code, reason = "other tests use the rest")]
 #[path = "../../../host/node/tests/nodes/memory/start.rs"]

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_gateway::client_socket::{ClientSocketEvent, ConnectionId};
+use quorate_http::SimulatedApi;
 use quorate_raft::network::Service;
 use quorate_runtime::drive::Driver;
 use rand_chacha::ChaCha12Rng;
@@ -76,6 +77,7 @@ pub struct NodeEnd {
     /// Events for the gateway.
     pub events: mpsc::Sender<ClientSocketEvent>,
     pub clients: Clients,
+    pub http: SimulatedApi,
 }
 
 impl fmt::Debug for Network {

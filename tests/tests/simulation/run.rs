@@ -10,12 +10,13 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::faults::Faults;
 use crate::history::{FinalState, History};
+use crate::http::{Caller, Subscriber};
 use crate::invariants::Invariants;
 use crate::model::Action;
 use crate::network::Network;
 use crate::randomness::generator;
 use crate::trace::Trace;
-use crate::workload::{CLIENTS, Worker, WorkerContext};
+use crate::workload::{WORKERS, Worker, WorkerContext};
 
 /// Result of a simulation.
 pub struct Outcome {
@@ -82,7 +83,7 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     };
     let (stop, stopped) = watch::channel(false);
     let mut workers = Vec::new();
-    for id in 1..=CLIENTS {
+    for id in 1..=WORKERS {
         let worker = match Worker::connect(context.clone(), id).await {
             Ok(worker) => worker,
             Err(error) => {
@@ -92,6 +93,8 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
         };
         workers.push(tokio::spawn(worker.run(stopped.clone())));
     }
+    let caller = tokio::spawn(Caller::new(context.clone(), WORKERS + 1).run(stopped.clone()));
+    let subscriber = Subscriber::start(context.clone(), WORKERS + 2);
 
     Faults::new(generator(seed, 3), network, trace.clone(), history.clone())
         .run(&mut cluster)
@@ -109,8 +112,12 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
             Err(_) => trace.violation("liveness: a client does not end"),
         }
     }
+    match tokio::time::timeout(STEP_TIME_MAX * 2, caller).await {
+        Ok(ended) => ended.expect("a client does not panic"),
+        Err(_) => trace.violation("liveness: the client of the HTTP API does not end"),
+    }
     wait_for_members(&mut cluster, &trace).await;
-    let last = read_final_state(context, &trace, &mut ended).await;
+    let last = read_final_state(context, &trace, &mut ended, subscriber).await;
     wait_until_equal(&cluster, &invariants, &trace).await;
     if let Some(final_state) = &last {
         cluster.check_deployments(final_state.data_version);
@@ -151,6 +158,7 @@ async fn read_final_state(
     context: WorkerContext,
     trace: &Trace,
     workers: &mut [Worker],
+    subscriber: Subscriber,
 ) -> Option<FinalState> {
     let mut worker = match Worker::connect(context, 0).await {
         Ok(worker) => worker,
@@ -173,6 +181,14 @@ async fn read_final_state(
         worker.check_session().await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+    while !subscriber.has_received(broadcasts) {
+        if Instant::now() > deadline {
+            trace.violation("requests: the HTTP stream does not have all of them");
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    subscriber.stop();
     // The longest timer has four seconds. Replicated time runs up to 10 % slower than the clocks
     // after it was ahead of them.
     tokio::time::sleep(Duration::from_secs(10)).await;

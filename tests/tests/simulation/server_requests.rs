@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_client::{Client, ServerRequest};
+use quorate_client::Client;
 use rand_chacha::ChaCha12Rng;
 use rand_core::Rng;
 use serde_json::Value;
@@ -41,7 +41,7 @@ impl ReceivedRequests {
         let mut requests = client.requests().expect("this is the first call");
         tokio::spawn(async move {
             while let Some(request) = requests.next().await {
-                this.receive(&request);
+                this.receive(request.id.0, &request.payload);
                 let draw = random.next_u64();
                 tokio::time::sleep(Duration::from_millis(draw % WORK_MS_MAX)).await;
                 // The client delivers a dropped request again.
@@ -56,10 +56,9 @@ impl ReceivedRequests {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn receive(&self, request: &ServerRequest) {
-        let id = request.id.0;
+    pub fn receive(&self, id: u64, payload: &[u8]) {
         let name = Party::Client(self.client);
-        let payload: Value = serde_json::from_slice(&request.payload).expect("JSON");
+        let payload: Value = serde_json::from_slice(payload).expect("JSON");
         let Some(broadcast) = payload.get("broadcast").and_then(Value::as_u64) else {
             return self.trace.violation(format_args!(
                 "requests: {name} received {payload} from a failed command"

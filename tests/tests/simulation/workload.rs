@@ -23,14 +23,16 @@ use crate::randomness::generator;
 use crate::server_requests::ReceivedRequests;
 use crate::trace::{Party, Trace};
 
-/// Number of clients, with the ids 1 to 6.
-pub const CLIENTS: u64 = 6;
+/// Number of all clients. Those of the HTTP API have the last ids.
+pub const CLIENTS: u64 = 8;
+/// Number of clients with a session of their own, with the ids 1 to 6.
+pub const WORKERS: u64 = 6;
 /// Clients that only send queries, at short intervals. They learn about a new leader only from
 /// answers.
 const READERS: [u64; 2] = [4, 5];
 /// Client that mostly sends keep-alives only.
 const IDLE: u64 = 6;
-const REGISTERS: u32 = 3;
+pub const REGISTERS: u32 = 3;
 
 /// Shared parts of a simulation that each client needs.
 #[derive(Clone)]
@@ -376,7 +378,7 @@ fn builder(context: &WorkerContext, id: u64, random: &mut ChaCha12Rng) -> Client
         .transport(ClientTransport {
             network: context.network.clone(),
             trace: context.trace.clone(),
-            client: id,
+            client: Party::Client(id),
         })
         .randomness(SeededRandomness(random.next_u64()))
 }

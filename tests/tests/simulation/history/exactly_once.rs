@@ -25,7 +25,7 @@ pub(super) fn check(events: &Events, final_state: &FinalState) -> Result<(), Str
             Outcome::Unknown if action.always_fails() => times == 0,
             Outcome::Unknown => times <= 1,
         };
-        if !is_right {
+        if !is_right || (times == 0 && events.said_applied.contains(number)) {
             return Err(format!(
                 "exactly once: command {number}, {action:?}, with outcome {:?} took effect {times} \
                  times, {execution:?}",

@@ -1,0 +1,78 @@
+//! The HTTP API of the nodes, and its clients. They exchange real HTTP over the simulated network.
+
+mod caller;
+mod connection;
+mod subscriber;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_http::{ApiLimits, ApiOptions, Cluster, SimulatedApi};
+use quorate_node::node::raft_group::RaftGroup;
+use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::Metrics;
+use tokio::sync::watch;
+
+use crate::client_socket::ClientTransport;
+use crate::network::Network;
+use crate::trace::{Party, Trace};
+pub use caller::Caller;
+pub use subscriber::Subscriber;
+
+/// Time after which a node gives up on a request. Many faults last longer.
+const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// Time that the requests of a stopping node get.
+const STOP_TIME: Duration = Duration::from_millis(200);
+
+/// The HTTP API of a running node.
+pub struct NodeApi {
+    api: SimulatedApi,
+    stop: watch::Sender<bool>,
+}
+
+impl NodeApi {
+    pub fn start(
+        node: u64,
+        driver: &Driver,
+        group: &RaftGroup,
+        network: &Network,
+        trace: &Trace,
+    ) -> Self {
+        let (stop, stopping) = watch::channel(false);
+        let options = ApiOptions {
+            address: ([127, 0, 0, 1], 0).into(),
+            own_name: "localhost".to_owned(),
+            origins: Vec::new(),
+            clients: Arc::new(|_| Ok(None)),
+            tls: None,
+            limits: ApiLimits::new(16),
+            metrics: Arc::new(Metrics::new()),
+            stopping,
+        };
+        let (network, trace) = (network.clone(), trace.clone());
+        let cluster = Cluster {
+            driver: driver.clone(),
+            consensus: group.consensus().clone(),
+            queries: group.queries().clone(),
+            state: group.state().clone(),
+            apply_status: Arc::clone(group.apply_status()),
+            key: None,
+            transport: Some(Arc::new(ClientTransport {
+                network,
+                trace,
+                client: Party::Node(node),
+            })),
+        };
+        Self { api: SimulatedApi::new(options, cluster, ANSWER_TIME), stop }
+    }
+
+    pub fn api(&self) -> SimulatedApi {
+        self.api.clone()
+    }
+
+    /// Ends the streams, and gives the other requests a moment.
+    pub async fn stop(self) {
+        self.stop.send_replace(true);
+        tokio::time::sleep(STOP_TIME).await;
+    }
+}
