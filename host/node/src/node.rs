@@ -24,6 +24,7 @@ use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::tcp::{Incoming, TcpTransport};
 use quorate_raft::network::{Caller, Refused, Service};
 use quorate_raft::types::{Member, NodeId};
+use quorate_runtime::build::BuildInfo;
 use quorate_runtime::drive::{Driver, TaskHandle};
 use quorate_runtime::metrics::Metrics;
 use quorate_storage::BoxFuture;
@@ -46,6 +47,7 @@ mod elections;
 mod failpoint;
 pub mod fork;
 mod formation;
+mod health;
 mod join;
 mod leader_proxy;
 mod levels;
@@ -90,6 +92,7 @@ pub struct Node {
     client_address: SocketAddr,
     raft_address: SocketAddr,
     admin: HttpServer,
+    admin_state: Arc<AdminState>,
     /// Serves probes and monitoring without encryption.
     health: Option<HttpServer>,
     /// Serves programs in any language.
@@ -186,6 +189,8 @@ impl Node {
             Some(node) => node,
             None => stores::node_id(&disk)?.unwrap_or(1),
         };
+        let BuildInfo { version, commit, .. } = BuildInfo::current();
+        tracing::info!(commit, data_dir = %disk.path().display(), "Quorate {version} starts as node {node}");
         let identity = match &config.security.identity {
             Some(folder) => Some(NodeIdentity::start(folder, node, &driver).await?),
             None => None,
@@ -226,7 +231,7 @@ impl Node {
             Arc::new(client_socket.clone()),
             driver.clone(),
         );
-        let admin_state = Arc::new(admin_state.with_certificate(tls.clone()));
+        let admin_state = Arc::new(admin_state.with_identity(identity.clone()));
         let own_name = config.admin_address();
         let router = admin::router(Arc::clone(&admin_state));
         let address = config.listen.admin;
@@ -302,6 +307,7 @@ impl Node {
                 state: group.state().clone(),
                 apply_status: Arc::clone(group.apply_status()),
                 key: cluster_key,
+                transport: None,
             });
             server
         });
@@ -326,6 +332,7 @@ impl Node {
             client_address,
             raft_address,
             admin,
+            admin_state,
             health,
             http,
             stop_http,
@@ -364,7 +371,11 @@ impl Node {
     /// [`Node::shutdown`]. This process must not start another node with the same data directory.
     /// Cancel-safe.
     pub fn failed(&self) -> BoxFuture<'_, Fault> {
-        Box::pin(self.group.failure().ready_to_exit())
+        Box::pin(async {
+            let fault = self.group.failure().ready_to_exit().await;
+            self.admin_state.show_mismatch_to_monitoring().await;
+            fault
+        })
     }
 
     /// Answers the HTTP requests that were accepted, transfers leadership, tells the clients, flushes the

@@ -34,6 +34,7 @@ pub struct Consensus {
     leadership: watch::Receiver<Leadership>,
     failure: Arc<NodeFailure>,
     reports: PeerReports,
+    last_appends: LastAppends,
 }
 
 impl fmt::Debug for Consensus {
@@ -44,7 +45,7 @@ impl fmt::Debug for Consensus {
     }
 }
 
-/// The leader, as far as this node knows.
+/// The leader that this node has heard of last. It may be gone: see [`Consensus::recent_leader`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The newest term on disk. A follower may already know the `leader` of a later term.
@@ -203,6 +204,20 @@ impl PeerReports {
     }
 }
 
+/// The time of the last append or heartbeat from each node. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct LastAppends(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
+
+impl LastAppends {
+    pub(crate) fn arrived(&self, from: NodeId, at: Instant) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(from, at);
+    }
+
+    fn of(&self, node: NodeId) -> Option<Instant> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
+    }
+}
+
 impl Consensus {
     pub fn new(
         raft: Raft,
@@ -220,7 +235,8 @@ impl Consensus {
                 sender.send_if_modified(|known| std::mem::replace(known, now) != now);
             }
         });
-        Self { raft, driver, state, leadership, failure, reports }
+        let last_appends = LastAppends::default();
+        Self { raft, driver, state, leadership, failure, reports, last_appends }
     }
 
     /// Appends an entry to the log. The order of the calls is the order in the log. The returned
@@ -344,6 +360,31 @@ impl Consensus {
         metrics.last_quorum_acked.is_some_and(|acked| openraft::Instant::elapsed(&*acked) < age_max)
     }
 
+    /// Returns this node if a majority has acknowledged its leadership less than `age_max` ago, or the
+    /// leader whose last append is that recent.
+    pub fn recent_leader(&self, age_max: Duration) -> Option<NodeId> {
+        let Leadership { is_leader, leader, .. } = self.leadership();
+        if is_leader {
+            return leader.filter(|_| self.is_quorum_fresh(age_max));
+        }
+        let heard = self.last_appends.of(leader?)?;
+        leader.filter(|_| self.driver.now().saturating_duration_since(heard) < age_max)
+    }
+
+    pub fn last_appends(&self) -> LastAppends {
+        self.last_appends.clone()
+    }
+
+    /// On the leader: returns the members that answered less than `age_max` ago.
+    pub fn answering(&self, age_max: Duration) -> BTreeSet<NodeId> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let recent = metrics.heartbeat.iter().flatten().filter(|(_, at)| {
+            at.as_ref().is_some_and(|at| openraft::Instant::elapsed(&**at) < age_max)
+        });
+        recent.map(|(node, _)| *node).collect()
+    }
+
     /// Returns the wall clocks of a majority of the voters, including this node. Returns `None` if
     /// fewer clocks are known.
     pub fn quorum_clocks_us(&self, own_us: u64) -> Option<Vec<u64>> {
@@ -405,6 +446,7 @@ impl Consensus {
     }
 
     pub fn status(&self) -> Status {
+        let answering = self.answering(ANSWER_AGE_MAX);
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         Status {
@@ -425,12 +467,7 @@ impl Consensus {
                     .local_committed
                     .is_some_and(|id| id.leader_id.term == metrics.current_term),
             voters: Voters::new(metrics.membership_config.get_joint_config().clone()),
-            answering: metrics.heartbeat.as_ref().map_or_else(BTreeSet::new, |heard| {
-                let recent = heard.iter().filter(|(_, at)| {
-                    at.as_ref().is_some_and(|at| openraft::Instant::elapsed(&**at) < ANSWER_AGE_MAX)
-                });
-                recent.map(|(node, _)| *node).collect()
-            }),
+            answering,
             replicated: metrics.replication.as_ref().map_or_else(BTreeMap::new, |replication| {
                 replication
                     .iter()
@@ -474,6 +511,7 @@ pub struct Status {
     pub term: u64,
     /// `leader`, `follower`, `candidate`, `learner` or `stopped`.
     pub role: &'static str,
+    /// The leader that this node has heard of last, however long ago.
     pub leader: Option<NodeId>,
     pub last_log_index: Option<u64>,
     pub committed_index: Option<u64>,

@@ -14,7 +14,7 @@ mod timing;
 pub mod types;
 
 pub use handle::{
-    Consensus, Leadership, NodeFailure, NotConfirmed, NotLeader, PeerReport, PeerReports, Proposal,
+    Consensus, LastAppends, Leadership, NodeFailure, NotConfirmed, NotLeader, PeerReport, PeerReports, Proposal,
     ProposeError, Raft, Status, Stopped,
 };
 pub use timing::Timing;

@@ -87,10 +87,13 @@ pub enum Kind {
     ModuleReady = 12,
     /// Asks for the supported feature levels.
     Levels = 13,
+    /// Asks the leader for an index that includes all acknowledged commands (Raft dissertation, section
+    /// 6.4). The answer is the index as u64.
+    ReadIndex = 21,
 }
 
 impl Kind {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::Append,
         Self::AppendStream,
         Self::Vote,
@@ -105,6 +108,7 @@ impl Kind {
         Self::Digest,
         Self::ModuleReady,
         Self::Levels,
+        Self::ReadIndex,
     ];
 }
 

@@ -3,6 +3,8 @@
 //!
 //! A simulation replaces the clock and runs the tasks of a whole cluster on one thread.
 
+pub mod build;
 mod compat;
 pub mod drive;
 pub mod metrics;
+mod process;

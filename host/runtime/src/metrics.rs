@@ -14,13 +14,16 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
-use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
+use crate::build::BuildInfo;
 use crate::compat;
+use crate::process::ProcessCollector;
 
 /// Media type of [`Metrics::encode`].
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// Media type of [`Metrics::encode_classic`].
+pub const CLASSIC_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A histogram for each set of labels.
 pub type Histograms<L> = Family<L, Histogram, fn() -> Histogram>;
@@ -62,6 +65,19 @@ pub struct RequestOutcome {
 pub struct RequestKind {
     /// `command` or `query`.
     pub kind: Slug,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct HttpRoute {
+    /// `call`, `query`, `stream`, `ack`, `close` or `other`.
+    pub route: Slug,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct HttpOutcome {
+    /// As in [`HttpRoute`].
+    pub route: Slug,
+    pub status: u16,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -145,13 +161,6 @@ pub struct ModuleInfo {
     pub state_version: u32,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct BuildInfo {
-    version: &'static str,
-    commit: &'static str,
-    rustc: &'static str,
-}
-
 macro_rules! metrics {
     ($($(#[$doc:meta])* $field:ident: $type:ty = $make:expr, $name:literal, $help:literal;)*) => {
         /// All metrics of one node. Cheap to clone; clones share their values.
@@ -167,20 +176,29 @@ macro_rules! metrics {
 
         impl Metrics {
             pub fn new() -> Self {
-                let mut registry = Registry::with_prefix("quorate");
+                let mut root = Registry::default();
+                root.register_collector(Box::new(ProcessCollector));
+                let registry = root.sub_registry_with_prefix("quorate");
                 $(let $field: $type = $make; registry.register($name, $help, $field.clone());)*
-                registry.register("build", "The binary", Info::new(build_info()));
                 let metrics = Self { registry: Arc::default(), $($field,)* };
-                compat::register(&metrics, &mut registry);
-                Self { registry: Arc::new(registry), ..metrics }
+                metrics.build.get_or_create(&BuildInfo::current()).set(1);
+                compat::register(&metrics, registry);
+                Self { registry: Arc::new(root), ..metrics }
             }
         }
     };
 }
 
 metrics! {
-    has_leader: Gauge = Gauge::default(), "server_has_leader", "1 if a leader is known, else 0";
-    is_leader: Gauge = Gauge::default(), "server_is_leader", "1 if this node is the leader, else 0";
+    has_leader: Gauge = Gauge::default(), "server_has_leader",
+        "1 if this node is in contact with a leader and a majority, else 0";
+    is_leader: Gauge = Gauge::default(), "server_is_leader",
+        "1 if this node leads, and a majority confirms that, else 0";
+    voters: Gauge = Gauge::default(), "server_voters", "Voters of the cluster";
+    voters_answering: Gauge = Gauge::default(), "server_voters_answering",
+        "Voters that answer this node, including itself";
+    other_cluster: Gauge = Gauge::default(), "server_other_cluster",
+        "1 while another cluster uses addresses of this one, else 0";
     is_learner: Gauge = Gauge::default(), "server_is_learner",
         "1 if this node is a learner, else 0";
     leader_changes_seen: Counter = Counter::default(), "server_leader_changes_seen",
@@ -201,6 +219,8 @@ metrics! {
     certificate_expires: Family<NoLabels, Gauge> = Family::default(),
         "certificate_expires_seconds",
         "Seconds until the certificate of this node ends. Absent without an identity";
+    identity_unusable: Gauge = Gauge::default(), "identity_unusable",
+        "1 if the identity files on disk cannot be loaded, else 0";
 
     raft_term: Gauge = Gauge::default(), "raft_term", "Current term";
     raft_last_log_index: Gauge = Gauge::default(), "raft_last_log_index",
@@ -217,6 +237,12 @@ metrics! {
         "Time to write log entries to disk, with the fsync";
     db_size: Family<File, Gauge> = Family::default(), "disk_db_size_bytes",
         "Size of a database file";
+    disk_free: Family<NoLabels, Gauge> = Family::default(), "disk_free_bytes",
+        "Free space on the disk of the data directory";
+    disk_low: Gauge = Gauge::default(), "disk_low",
+        "1 while this node refuses commands for lack of disk space, else 0";
+    snapshots_exported: Counter = Counter::default(), "snapshots_exported",
+        "Snapshots that operators have downloaded to the end";
     snapshot_build_duration: Histogram = long_seconds(), "snapshot_build_duration_seconds",
         "Time to build a snapshot";
     snapshot_bytes: Gauge = Gauge::default(), "snapshot_bytes",
@@ -276,6 +302,17 @@ metrics! {
     response_cache_evictions: Counter = Counter::default(), "response_cache_evictions",
         "Cached responses that were dropped, because the client has them";
 
+    http_connections: Gauge = Gauge::default(), "http_connections",
+        "Open connections of the HTTP API, including those of streams";
+    http_streams: Gauge = Gauge::default(), "http_streams", "Open streams of the HTTP API";
+    http_requests: Family<HttpOutcome, Counter> = Family::default(), "http_requests",
+        "Requests that the HTTP API answered";
+    http_request_duration: Histograms<HttpRoute> = Family::new_with_constructor(seconds as _),
+        "http_request_duration_seconds",
+        "Time from the head of an HTTP request to the head of its response";
+    http_requests_refused: Family<Reason, Counter> = Family::default(), "http_requests_refused",
+        "HTTP requests that were refused at a limit of this node";
+
     module: Family<ModuleInfo, Gauge> = Family::default(), "module_info",
         "1 for the active module";
     module_apply_duration: Histograms<Entry> = Family::new_with_constructor(seconds as _),
@@ -296,6 +333,7 @@ metrics! {
         "Calls of the module that trapped";
     state_hash_mismatch: Counter = Counter::default(), "state_hash_mismatch",
         "Consistency checks at which the state of this node differed";
+    build: Family<BuildInfo, Gauge> = Family::default(), "build_info", "1 for the binary";
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -310,6 +348,22 @@ impl Metrics {
         let mut text = String::new();
         encode(&mut text, &self.registry).expect("writing to a string cannot fail");
         text
+    }
+
+    /// Encodes all metrics in the text format of Prometheus. There, a counter is declared with the
+    /// suffix of its samples.
+    pub fn encode_classic(&self) -> String {
+        let text = self.encode();
+        let declared = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+        let counters: Vec<&str> = declared.filter_map(|it| it.strip_suffix(" counter")).collect();
+        let convert = |line: &str| match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+            ["#", "EOF"] => String::new(),
+            ["#", keyword, name, rest] if counters.contains(&name) => {
+                format!("# {keyword} {name}_total {rest}\n")
+            }
+            _ => format!("{line}\n"),
+        };
+        text.lines().map(convert).collect()
     }
 
     /// Records the duration of a stage.
@@ -365,14 +419,6 @@ fn long_seconds() -> Histogram {
     Histogram::new((0..10).map(|power| 10e-3 * f64::from(1u32 << (2 * power))))
 }
 
-fn build_info() -> BuildInfo {
-    BuildInfo {
-        version: env!("CARGO_PKG_VERSION"),
-        commit: option_env!("QUORATE_COMMIT").unwrap_or("unknown"),
-        rustc: option_env!("QUORATE_RUSTC").unwrap_or("unknown"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -382,7 +428,7 @@ mod tests {
     /// Returns the names of metrics in `text`.
     fn names(text: &str) -> BTreeSet<&str> {
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        words.filter(|word| word.starts_with("quorate_")).collect()
+        words.filter(|word| word.starts_with("quorate_") || word.starts_with("process_")).collect()
     }
 
     #[test]
@@ -392,7 +438,6 @@ mod tests {
         let exposed: BTreeSet<String> = lines
             .map(|line| match line.split_once(' ').expect("a name and a type") {
                 (name, "counter") => format!("{name}_total"),
-                (name, "info") => format!("{name}_info"),
                 (name, _) => name.to_owned(),
             })
             .collect();
@@ -406,9 +451,34 @@ mod tests {
             name.trim_end_matches("_total").to_owned()
         };
         let mut known: BTreeSet<String> = NAMES.iter().map(|name| (*name).to_owned()).collect();
-        known.insert("build_info".to_owned());
+        let process = exposed.iter().filter(|name| name.starts_with("process_"));
+        known.extend(process.map(|name| bare(&name.as_str())));
         known.extend(compat::OLD_NAMES.map(str::to_owned));
         assert_eq!(documented.iter().map(bare).collect::<BTreeSet<_>>(), known);
+    }
+
+    #[test]
+    fn classic_format_declares_each_sample_by_its_name() {
+        let text = Metrics::new().encode_classic();
+        assert!(
+            text.contains(
+                "# TYPE quorate_module_calls_total counter\nquorate_module_calls_total 0"
+            )
+        );
+        assert!(text.contains("# TYPE quorate_build_info gauge\nquorate_build_info{"));
+        assert!(!text.contains("# EOF"));
+    }
+
+    #[test]
+    fn process_is_measured() {
+        let text = Metrics::new().encode();
+        let value = |name| -> f64 {
+            let value = text.lines().find_map(|line| line.strip_prefix(name)).expect(name);
+            value.trim().parse().expect(name)
+        };
+        assert!(value("process_resident_memory_bytes") > 1e6 && value("process_threads") >= 1.0);
+        assert!((3.0..value("process_max_fds")).contains(&value("process_open_fds")));
+        assert!(value("process_start_time_seconds") > 1e9);
     }
 
     #[test]

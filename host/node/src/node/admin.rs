@@ -9,6 +9,7 @@
 //! reader of a response ignores unknown fields and values.
 
 mod access;
+mod code;
 mod error;
 mod hash;
 mod limits;
@@ -25,14 +26,16 @@ mod status;
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 
-use quorate_runtime::metrics::CONTENT_TYPE;
+use quorate_runtime::metrics::{CLASSIC_CONTENT_TYPE, CONTENT_TYPE};
 
+pub use super::health::Health;
 pub use super::members::LAG_MAX;
+pub use code::ErrorCode;
 pub use error::{ApiError, ErrorBody, HttpError};
 pub use hash::{HashAt, hash_router};
 pub use limits::{LimitChanges, LimitInfo, LimitsInfo};
@@ -100,11 +103,11 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
                         /v1/modules, /v1/modules/dry-run, /v1/modules/log, \
                         /v1/modules/HASH/activate, /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
                         /v1/snapshots/ID/CHUNK";
-            HttpError::new(StatusCode::NOT_FOUND, "not-found", "no such path").hint(hint)
+            HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, "no such path").hint(hint)
         })
         .method_not_allowed_fallback(async || {
             let message = "the path does not accept this method";
-            HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", message)
+            HttpError::new(StatusCode::METHOD_NOT_ALLOWED, ErrorCode::MethodNotAllowed, message)
         })
 }
 
@@ -119,16 +122,24 @@ async fn plan(
 
 /// Always refuses: a node that panics at an operation exits, so a node that answers waits for no skip.
 async fn skip() -> HttpError {
-    HttpError::conflict("not-poisoned", "this node has not stopped at an operation")
+    HttpError::conflict(ErrorCode::NotPoisoned, "this node has not stopped at an operation")
         .hint("a node that panics exits; run `quorate repair skip --data-dir` on its host")
 }
 
-async fn metrics(State(admin): State<Arc<AdminState>>) -> impl IntoResponse {
-    admin.client_socket.measure(&admin.metrics);
+async fn metrics(State(admin): State<Arc<AdminState>>, headers: HeaderMap) -> impl IntoResponse {
+    let metrics = &admin.metrics;
+    admin.client_socket.measure(metrics);
     if let Some(seconds) = admin.certificate().and_then(|tls| seconds_left(&tls, &admin.driver)) {
-        admin.metrics.certificate_expires.get_or_create(&[]).set(seconds);
+        metrics.certificate_expires.get_or_create(&[]).set(seconds);
     }
-    ([(header::CONTENT_TYPE, CONTENT_TYPE)], admin.metrics.encode())
+    metrics.identity_unusable.set(admin.identity_problem().is_some().into());
+    admin.note_scrape();
+    let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    if accepted.is_some_and(|types| types.contains("text/plain") && !types.contains("openmetrics")) {
+        ([(header::CONTENT_TYPE, CLASSIC_CONTENT_TYPE)], metrics.encode_classic())
+    } else {
+        ([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics.encode())
+    }
 }
 
 #[cfg(test)]

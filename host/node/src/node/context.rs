@@ -17,6 +17,7 @@ use quorate_storage::reserve::Reserve;
 use quorate_storage::skips::Skips;
 use quorate_storage::state::StateStore;
 
+use super::health::ReachedMembers;
 use super::raft_group::Settings;
 
 /// The parts of a running node. Cheap to clone.
@@ -33,6 +34,7 @@ pub(super) struct NodeContext {
     pub(super) modules: Arc<dyn Modules>,
     pub(super) local_node: LocalNode,
     pub(super) other_cluster: OtherCluster,
+    pub(super) reached: ReachedMembers,
     pub(super) transport: Arc<dyn Transport>,
     pub(super) apply_status: Arc<ApplyStatus>,
     pub(super) metrics: Arc<Metrics>,

@@ -1,6 +1,7 @@
 //! Background work of a node: purges the log, updates metrics, watches the disk, and gives up
 //! leadership after a failure.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use quorate_storage::reserve::Needs;
 use tokio::sync::watch;
 
 use super::context::NodeContext;
+use super::health;
 use super::stores::{LOG_FILE, STATE_FILE};
 use crate::error_chain::ErrorChain;
 
@@ -34,12 +36,14 @@ pub(super) struct Maintenance {
     pub(super) kept_log: KeptLog,
     /// True while an operator does not want this node to lead.
     pub(super) is_drained: watch::Receiver<bool>,
+    /// The members that have a metric of their lag.
+    pub(super) measured_peers: BTreeSet<NodeId>,
 }
 
 impl Maintenance {
     /// Repeats the maintenance until the node fails. Then stops consensus.
-    pub(super) async fn run(self) {
-        let node = &self.node;
+    pub(super) async fn run(mut self) {
+        let node = self.node.clone();
         let mut state_failed = node.state.failed();
         loop {
             tokio::select! {
@@ -54,7 +58,7 @@ impl Maintenance {
         }
     }
 
-    async fn round(&self) {
+    async fn round(&mut self) {
         self.node.driver.sleep(ROUND_PAUSE).await;
         self.update_metrics();
         self.measure_files().await;
@@ -77,8 +81,6 @@ impl Maintenance {
             tracing::warn!("no other node became the leader in time");
         }
         self.node.consensus.raft().runtime_config().elect(false);
-        self.node.metrics.has_leader.set(0);
-        self.node.metrics.is_leader.set(0);
         self.node.failure.set_ready_to_exit();
         // openraft may wait for an entry that cannot be applied. `RaftGroup::stop` ends both.
         if let Err(fault) = self.node.consensus.stop().await {
@@ -93,8 +95,12 @@ impl Maintenance {
             return;
         }
         let mut fit = self.node.consensus.voter_reports();
-        fit.retain(|_, report| report.has_room && !report.is_drained);
-        if fit.is_empty() {
+        let answering = self.node.consensus.status().answering;
+        fit.retain(|node, report| {
+            report.has_room && !report.is_drained && answering.contains(node)
+        });
+        // A transfer without a majority would fail, and end this node.
+        if fit.is_empty() || health::catch_up(&self.node).await.is_err() {
             return;
         }
         let may_lead = |node| fit.contains_key(&node);
@@ -113,18 +119,23 @@ impl Maintenance {
         self.node.settings.timing.election_max * 2
     }
 
-    fn update_metrics(&self) {
+    fn update_metrics(&mut self) {
         let status = self.node.consensus.status();
         let metrics = &self.node.metrics;
         let gauge = |index: Option<u64>| i64::try_from(index.unwrap_or(0)).unwrap_or(i64::MAX);
-        metrics.has_leader.set(i64::from(status.leader.is_some()));
-        metrics.is_leader.set(i64::from(status.role == "leader"));
         metrics.is_learner.set(i64::from(status.role == "learner"));
         metrics.raft_term.set(gauge(Some(status.term)));
         metrics.raft_last_log_index.set(gauge(status.last_log_index));
         metrics.raft_commit_index.set(gauge(status.committed_index));
         metrics.raft_applied_index.set(gauge(status.applied_index));
         let last = status.last_log_index.unwrap_or(0);
+        // Only the leader has values, and only for the present members.
+        let peers: BTreeSet<NodeId> = status.replicated.keys().copied().collect();
+        for peer in std::mem::replace(&mut self.measured_peers, peers) {
+            if !status.replicated.contains_key(&peer) {
+                metrics.raft_replication_lag.remove(&Peer { peer });
+            }
+        }
         for (peer, matched) in &status.replicated {
             let lag = last.saturating_sub(matched.unwrap_or(0));
             let label = Peer { peer: *peer };
@@ -145,6 +156,11 @@ impl Maintenance {
     }
 
     async fn measure_files(&self) {
+        let disk = Arc::clone(&self.node.disk);
+        if let Ok(free) = self.node.driver.blocking(move || disk.free_bytes()).await {
+            let free = i64::try_from(free).unwrap_or(i64::MAX);
+            self.node.metrics.disk_free.get_or_create(&[]).set(free);
+        }
         let disk = Arc::clone(&self.node.disk);
         let lengths = self.node.driver.blocking(move || {
             [("raft", LOG_FILE), ("state", STATE_FILE)].map(|(label, name)| {

@@ -12,6 +12,7 @@ mod dry_runs;
 mod failures;
 mod forks;
 mod genesis;
+mod health;
 mod keyed_commands;
 mod limits;
 mod logs;

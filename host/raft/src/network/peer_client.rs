@@ -526,6 +526,24 @@ pub async fn ask_digest(
     rpc::decode_digest(&answer).map_err(|error| error.to_string())
 }
 
+/// Asks the leader for an index that includes all commands that were acknowledged before the call.
+///
+/// # Errors
+/// If the node does not lead, no majority confirms that, or its release does not know the call.
+pub async fn ask_read_index(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    node: NodeId,
+    member: &Member,
+) -> Result<u64, String> {
+    let to = NodeName { node, incarnation: member.incarnation };
+    let frame = local_node.envelope(to, Kind::ReadIndex).encode(&[]);
+    let answer = transport.link(node, member).call(Lane::Control, frame);
+    let answer = answer.await.map_err(|error| error.to_string())?;
+    let index = <[u8; 8]>::try_from(&*answer).map_err(|_| "the answer is no index")?;
+    Ok(u64::from_be_bytes(index))
+}
+
 /// Asks a member for the highest feature levels that it supports.
 ///
 /// # Errors

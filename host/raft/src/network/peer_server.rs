@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::TransferLeaderRequest;
+use openraft::raft::{ReadPolicy, TransferLeaderRequest};
 use prometheus_client::metrics::counter::Counter;
 use quorate_core::module::{ModuleHash, Modules};
 use quorate_core::query;
@@ -21,7 +21,7 @@ use quorate_storage::reserve::Reserve;
 use quorate_storage::state::{SnapshotReceiver, StateStore};
 use tokio::sync::{Mutex, oneshot, watch};
 
-use super::super::handle::{PeerReport, Raft};
+use super::super::handle::{LastAppends, PeerReport, Raft};
 use super::super::local_node::LocalNode;
 use super::super::machine::{ApplyStatus, SnapshotData, received_meta};
 use super::super::rpc::{
@@ -46,6 +46,7 @@ pub type AddMember =
 #[derive(Clone)]
 pub struct PeerServiceDeps {
     pub raft: Raft,
+    pub last_appends: LastAppends,
     pub local_node: LocalNode,
     pub log: LogStore,
     pub state: StateStore,
@@ -239,9 +240,10 @@ impl PeerService {
         let body = frame.slice_ref(body);
         match envelope.kind {
             Kind::Append => {
+                self.deps.last_appends.arrived(envelope.from.node, self.deps.driver.now());
                 let request = rpc::decode_append(&body).map_err(refused)?;
                 let committed = request.leader_commit.as_ref().map(|id| id.index);
-                self.deps.apply_status.note_leader_commit(committed);
+                self.deps.apply_status.note_leader_commit(committed, self.deps.driver.now());
                 let answer = self.deps.raft.append_entries(request).await.map_err(refused)?;
                 let report = PeerReport {
                     wall_us: self.deps.driver.wall_us(),
@@ -285,6 +287,10 @@ impl PeerService {
             Kind::Digest => {
                 let index = rpc::decode_digest_index(&body).map_err(refused)?;
                 Ok(rpc::encode_digest(self.deps.apply_status.digest(index)))
+            }
+            Kind::ReadIndex => {
+                let read = self.deps.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+                Ok(Bytes::copy_from_slice(&read.map_err(refused)?.index().to_be_bytes()))
             }
             Kind::Levels => {
                 let known = query::supported_levels(&*self.deps.modules);
@@ -493,10 +499,12 @@ impl PeerService {
             .then(move |body| {
                 let service = Arc::clone(&self);
                 received.inc_by(body.len() as u64);
+                service.deps.last_appends.arrived(leader, service.deps.driver.now());
                 async move {
                     let append = rpc::decode_append(&body).map_err(refused)?;
                     let committed = append.leader_commit.as_ref().map(|id| id.index);
-                    service.deps.apply_status.note_leader_commit(committed);
+                    let now = service.deps.driver.now();
+                    service.deps.apply_status.note_leader_commit(committed, now);
                     // The leader may need the answer to an empty append to commit earlier entries.
                     if !append.entries.is_empty() {
                         service.deps.apply_status.note_received(&append.entries);

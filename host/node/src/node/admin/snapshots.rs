@@ -13,14 +13,13 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use quorate_core::state::Fault;
-use quorate_raft as consensus;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::state::{SnapshotError, SnapshotReader, StateSnapshot, StateStore};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::status::{APPLY_LAG_MAX, apply_lag};
-use super::{AdminState, HttpError};
+use super::request::Params;
+use super::{AdminState, ErrorCode, HttpError};
 use crate::text;
 
 /// Each snapshot is a file as large as the state.
@@ -50,25 +49,29 @@ pub struct SnapshotInfo {
     pub bytes: Option<u64>,
 }
 
-pub(super) async fn begin(
-    State(admin): State<Arc<AdminState>>,
-) -> Result<Json<SnapshotInfo>, HttpError> {
-    let group = admin.group()?;
-    check_is_current(&group.consensus().status())?;
-    Ok(Json(admin.snapshots.begin(group.state()).await?))
+#[derive(Deserialize)]
+pub(super) struct BeginParams {
+    /// Accepts the data that the node has, without asking a majority.
+    #[serde(default)]
+    stale: bool,
 }
 
-/// Refuses to export the state of a node that may be far behind the cluster.
-fn check_is_current(raft: &consensus::Status) -> Result<(), HttpError> {
-    let lag = apply_lag(raft);
-    let refused = if raft.leader.is_none() {
-        HttpError::unavailable("no-leader", "the node knows no leader")
-    } else if lag > APPLY_LAG_MAX {
-        HttpError::unavailable("node-behind", format!("the node is {lag} entries behind"))
-    } else {
-        return Ok(());
-    };
-    Err(refused.hint("ask another node"))
+pub(super) async fn begin(
+    State(admin): State<Arc<AdminState>>,
+    Params(BeginParams { stale }): Params<BeginParams>,
+) -> Result<Json<SnapshotInfo>, HttpError> {
+    let group = admin.group()?;
+    if !stale && let Err(not_leader) = group.catch_up().await {
+        let refused = match group.health().problem {
+            None if not_leader.leader.is_some() => not_leader.into(),
+            problem => {
+                let problem = problem.as_deref().unwrap_or("no majority confirms the leader");
+                HttpError::unavailable(ErrorCode::NoLeader, format!("the data may be old: {problem}"))
+            }
+        };
+        return Err(refused.hint("ask another node, or accept old data with `?stale=true`"));
+    }
+    Ok(Json(admin.snapshots.begin(group.state()).await?))
 }
 
 pub(super) async fn show(
@@ -87,6 +90,9 @@ pub(super) async fn chunk(
     let number = number.map_err(|_| HttpError::invalid("the chunk is not a number"))?;
     admin.group()?;
     let chunk = admin.snapshots.chunk(&id, number).await?;
+    if admin.snapshots.show(&id)?.chunks == Some(number + 1) {
+        admin.metrics.snapshots_exported.inc();
+    }
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], chunk))
 }
 
@@ -136,12 +142,12 @@ impl ExportedSnapshots {
     async fn begin(&self, state: &StateStore) -> Result<SnapshotInfo, HttpError> {
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| {
-            HttpError::unavailable("busy", "other snapshots of this node are being read")
+            HttpError::unavailable(ErrorCode::Busy, "other snapshots of this node are being read")
                 .hint("try again")
         })?;
         let snapshot = state.build_export_snapshot().await?;
         let snapshot = snapshot.ok_or_else(|| {
-            HttpError::unavailable("not-running", "the node has not applied anything yet")
+            HttpError::unavailable(ErrorCode::NotRunning, "the node has not applied anything yet")
                 .hint("try again")
         })?;
         let id = snapshot.id().to_owned();
@@ -181,7 +187,7 @@ impl ExportedSnapshots {
         let reader = self.with_export(id, |export| match &export.content {
             Content::Writing => {
                 let message = "the snapshot is still being written";
-                Err(HttpError::conflict("snapshot-writing", message).hint("try again"))
+                Err(HttpError::conflict(ErrorCode::SnapshotWriting, message).hint("try again"))
             }
             Content::Ready(reader) => Ok(Arc::clone(reader)),
             Content::Failed(error) => Err(error.clone()),
@@ -189,7 +195,7 @@ impl ExportedSnapshots {
         let chunk = reader.chunk(number).await?;
         chunk.ok_or_else(|| {
             let message = format!("the snapshot has no chunk {number}");
-            HttpError::new(StatusCode::NOT_FOUND, "no-chunk", message)
+            HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NoChunk, message)
         })
     }
 
@@ -262,7 +268,7 @@ impl Drop for ExportTask {
 }
 
 fn gone() -> HttpError {
-    HttpError::new(StatusCode::GONE, "snapshot-gone", "the snapshot was deleted")
+    HttpError::new(StatusCode::GONE, ErrorCode::SnapshotGone, "the snapshot was deleted")
         .hint("begin another one")
 }
 
@@ -271,7 +277,7 @@ impl From<SnapshotError> for HttpError {
         match error {
             SnapshotError::Expired { .. } => gone(),
             SnapshotError::NoRoom { .. } => {
-                Self::new(StatusCode::INSUFFICIENT_STORAGE, "no-room", error)
+                Self::new(StatusCode::INSUFFICIENT_STORAGE, ErrorCode::NoRoom, error)
                     .hint("ask another node")
             }
             SnapshotError::Lost { reason } => Fault::new(reason).into(),

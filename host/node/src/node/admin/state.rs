@@ -1,22 +1,27 @@
 //! State shared by the handlers of the admin API.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use quorate_core::module::Trap;
 use quorate_gateway::client_socket::ClientSocket;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::tls::Tls;
 use quorate_runtime::drive::{Driver, Instant};
-use quorate_runtime::metrics::Metrics;
-use tokio::sync::{Semaphore, watch};
+use quorate_runtime::metrics::{Metrics, Slug, TrapCode};
+use tokio::sync::{Notify, Semaphore};
 
 use super::HttpError;
 use super::snapshots::ExportedSnapshots;
 use crate::config::Config;
+use crate::identity::NodeIdentity;
 use crate::modules::ModuleLog;
 use crate::node::raft_group::RaftGroup;
 
 /// Modules that are received or worked on at the same time. Each is in memory as a whole.
 const UPLOADS_MAX: usize = 2;
+/// Longest interval between two scrapes for which a failed node waits. Prometheus has 1 min by default.
+const SCRAPE_INTERVAL_MAX: Duration = Duration::from_secs(70);
 
 /// The node, as the admin API sees it. Exists before the node's files are open, so that operators
 /// can follow a long start.
@@ -34,8 +39,8 @@ pub(crate) struct AdminState {
     pub(super) uploads: Semaphore,
     /// Counts client connections.
     pub(super) client_socket: Arc<dyn ClientSocket>,
-    /// `None` without an identity.
-    tls: Option<watch::Receiver<Tls>>,
+    pub(super) identity: Option<NodeIdentity>,
+    scraped: Notify,
     /// Set once the node has started.
     group: OnceLock<Arc<RaftGroup>>,
 }
@@ -50,6 +55,10 @@ impl AdminState {
         client_socket: Arc<dyn ClientSocket>,
         driver: Driver,
     ) -> Self {
+        // Prometheus sees the first increase of a counter only if it has seen the counter at 0.
+        for trap in Trap::ALL {
+            metrics.module_traps.get_or_create(&TrapCode { code: Slug(trap.slug()) }).inc_by(0);
+        }
         Self {
             node,
             name: config.node_name(node),
@@ -61,19 +70,39 @@ impl AdminState {
             snapshots: ExportedSnapshots::new(node, driver.clone()),
             uploads: Semaphore::new(UPLOADS_MAX),
             client_socket,
-            tls: None,
+            identity: None,
+            scraped: Notify::new(),
             group: OnceLock::new(),
             driver,
         }
     }
 
-    /// Reports when the certificate ends.
-    pub(crate) fn with_certificate(self, tls: Option<watch::Receiver<Tls>>) -> Self {
-        Self { tls, ..self }
+    pub(crate) fn with_identity(self, identity: Option<NodeIdentity>) -> Self {
+        Self { identity, ..self }
     }
 
     pub(super) fn certificate(&self) -> Option<Tls> {
-        self.tls.as_ref().map(|tls| tls.borrow().clone())
+        self.identity.as_ref().map(|identity| identity.tls.borrow().clone())
+    }
+
+    /// Returns the reason why the identity files on disk cannot be loaded.
+    pub(super) fn identity_problem(&self) -> Option<String> {
+        self.identity.as_ref()?.problem()
+    }
+
+    pub(super) fn note_scrape(&self) {
+        self.scraped.notify_waiters();
+    }
+
+    /// Waits for the next scrape, if the data of this node differs from that of a majority. The node exits
+    /// then and never starts again, so no later scrape could see the counter.
+    pub(crate) async fn show_mismatch_to_monitoring(&self) {
+        if self.metrics.state_hash_mismatch.get() > 0 {
+            tokio::select! {
+                () = self.scraped.notified() => {}
+                () = self.driver.sleep(SCRAPE_INTERVAL_MAX) => {}
+            }
+        }
     }
 
     /// Tells the handlers that the node has started.

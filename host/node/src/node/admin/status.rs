@@ -11,17 +11,19 @@ use quorate_core::query;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::machine::consistency_checks::ConsistencyStatus;
 use quorate_raft::membership::Voters;
-use quorate_raft::{self as consensus, types};
+use quorate_raft::types;
+use quorate_runtime::build::BuildInfo;
 use serde::{Deserialize, Serialize};
 
 use super::AdminState;
 use super::request::Params;
-use crate::identity::expiry_warning;
+use crate::identity::{NodeIdentity, expiry_warning};
+use crate::node::health::Health;
 use crate::node::raft_group::RaftGroup;
 use crate::text::{self, hex};
 
 /// A node that has more committed entries than this to apply is not ready.
-pub(super) const APPLY_LAG_MAX: u64 = 1024;
+const APPLY_LAG_MAX: u64 = 1024;
 
 /// The node as it sees itself.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -34,8 +36,15 @@ pub struct Status {
     /// Random id of the cluster, in hexadecimal. Null until the cluster is formed.
     pub cluster_id: Option<String>,
     pub role: Role,
+    /// Null unless the node is healthy.
     #[serde(with = "text::option")]
     pub leader: Option<u64>,
+    /// Absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
+    /// An operator does not want this node to lead.
+    #[serde(default)]
+    pub drained: bool,
     #[serde(with = "text")]
     pub term: u64,
     /// 0 if the log is empty, as for the next two.
@@ -56,6 +65,18 @@ pub struct Status {
     pub uptime_seconds: f64,
     /// Version of Quorate.
     pub version: String,
+    /// The commit from which the binary was built.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
+    /// Hash of the list of clients and operators. Absent without an identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients_hash: Option<String>,
+    /// A warning that the identity files on disk cannot be loaded, so that the next start would fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<String>,
+    /// A warning that another cluster uses addresses of this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_cluster: Option<String>,
     /// A warning that the disk is nearly full, or full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<String>,
@@ -149,10 +170,18 @@ pub(super) async fn readyz(
 ) -> (StatusCode, String) {
     let is_verbose = params.verbose.is_some();
     let (status, text) = readiness(&admin.checks().await, is_verbose);
-    match admin.certificate_warning().filter(|_| is_verbose) {
-        Some(warning) => (status, format!("[!]{warning}\n{text}")),
-        None => (status, text),
+    if !is_verbose {
+        return (status, text);
     }
+    let Status { certificate, identity, other_cluster, .. } = admin.status();
+    let warnings = [certificate, identity, other_cluster].into_iter().flatten();
+    (
+        status,
+        warnings
+            .map(|warning| format!("[!]{}\n", warning.replace('\n', " ")))
+            .chain([text])
+            .collect(),
+    )
 }
 
 /// A condition that must hold for the node to serve.
@@ -196,6 +225,8 @@ impl AdminState {
             cluster_id: None,
             role: Role::Stopped,
             leader: None,
+            health: Some(Health::starting()),
+            drained: false,
             term: 0,
             last_log_index: 0,
             committed_index: 0,
@@ -206,6 +237,10 @@ impl AdminState {
             hash: hex(&[0; 32]),
             uptime_seconds: self.driver.now().duration_since(self.started_at).as_secs_f64(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: Some(BuildInfo::current().commit.to_owned()),
+            clients_hash: self.identity.as_ref().map(NodeIdentity::clients_hash),
+            identity: self.identity_problem(),
+            other_cluster: None,
             disk: None,
             certificate: self.certificate_warning(),
             consistency_check: consistency_check(&self.apply_status),
@@ -222,19 +257,18 @@ impl AdminState {
 
     async fn checks(&self) -> Vec<Check> {
         let Some(group) = self.started() else {
-            return vec![Check::new("leader", Some("the node is still starting"))];
+            return vec![Check::new("leader", Health::starting().problem.as_deref())];
         };
         let status = self.status();
-        let consensus = group.consensus();
-        let no_leader = if group.leads_without_serving() {
-            Some("the node leads, but does not serve clients yet")
-        } else {
-            status.leader.is_none().then_some("no leader is known")
-        };
-        let cannot_read = if consensus.leadership().is_leader {
-            consensus.read_index().await.is_err()
-        } else {
-            status.leader.is_none()
+        let no_leader = status.health.as_ref().and_then(|health| health.problem.as_deref());
+        let no_leader = no_leader.or_else(|| {
+            group
+                .leads_without_serving()
+                .then_some("the node leads, but does not serve clients yet")
+        });
+        let cannot_read = match status.leader {
+            Some(leader) => leader == self.node && group.catch_up().await.is_err(),
+            None => true,
         };
         let no_module =
             status.module.is_none().then(|| match self.apply_status.first_module_refused() {
@@ -273,7 +307,11 @@ fn fill(status: &mut Status, group: &RaftGroup) {
         "learner" => Role::Learner,
         _ => Role::Stopped,
     };
-    status.leader = raft.leader;
+    let health = group.health();
+    status.leader = health.leader;
+    status.health = Some(health);
+    status.drained = *group.members().is_drained.borrow();
+    status.other_cluster = group.other_cluster().map(|sighting| sighting.to_string());
     status.term = raft.term;
     status.last_log_index = raft.last_log_index.unwrap_or(0);
     status.committed_index = raft.committed_index.unwrap_or(0);
@@ -293,12 +331,6 @@ fn fill(status: &mut Status, group: &RaftGroup) {
             state_version: active.manifest.state_version,
         });
     }
-}
-
-/// Returns the number of committed entries that the node has not applied.
-pub(super) fn apply_lag(raft: &consensus::Status) -> u64 {
-    let applied = raft.applied_index.unwrap_or(0);
-    raft.committed_index.unwrap_or(0).saturating_sub(applied)
 }
 
 fn consistency_check(apply_status: &ApplyStatus) -> Option<ConsistencyCheckStatus> {

@@ -1,9 +1,5 @@
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-use std::collections::BTreeSet;
-
-use quorate_raft::membership::Voters;
-
 use crate::test_state::{Writes, at, open, simulate};
 use quorate_storage::disk::Disk as _;
 use quorate_storage::memory_disk::MemoryDisk;
@@ -84,26 +80,6 @@ fn few_are_given_at_a_time_and_none_that_nobody_asks_for() {
 }
 
 #[test]
-fn stale_nodes_export_no_snapshot() {
-    let status = |leader, applied_index| consensus::Status {
-        has_committed: false,
-        term: 1,
-        role: "follower",
-        leader,
-        last_log_index: Some(2000),
-        committed_index: Some(2000),
-        applied_index: Some(applied_index),
-        voters: Voters::default(),
-        answering: BTreeSet::new(),
-        replicated: BTreeMap::new(),
-    };
-    let refused = |status| check_is_current(&status).unwrap_err().code().to_owned();
-    assert_eq!(refused(status(None, 2000)), "no-leader");
-    assert_eq!(refused(status(Some(2), 2000 - APPLY_LAG_MAX - 1)), "node-behind");
-    assert_eq!(check_is_current(&status(Some(2), 2000 - APPLY_LAG_MAX)), Ok(()));
-}
-
-#[test]
 fn snapshots_expire_even_while_they_are_read() {
     simulate(async {
         let disk = MemoryDisk::new();
@@ -137,7 +113,7 @@ fn one_leaves_free_what_is_kept_for_what_is_replicated() {
         export(&exports, &state).await;
         exports.driver.sleep(2 * IDLE_MAX).await;
         assert_eq!(disk.list().unwrap(), ["state.redb"]);
-        let used = disk.contents("state.redb").unwrap().len() as u64;
+        let used = disk.open("state.redb").unwrap().allocated_bytes().unwrap();
         // Enough to begin a snapshot, but not to finish it.
         disk.limit_bytes(Some(used + (256 << 20) + 1));
         let id = exports.begin(&state).await.unwrap().id;

@@ -1,0 +1,100 @@
+//! A node judges its health by its recent contacts.
+
+use std::time::Duration;
+
+use quorate_raft::rpc::Kind;
+use tokio::time::sleep;
+
+use crate::memory::{Cluster, Host, NODES, done, set, wait_until};
+
+fn has_problem(host: &Host, expected: &str) -> bool {
+    let health = host.group.health();
+    let gauges = [&host.metrics.has_leader, &host.metrics.is_leader].map(|gauge| gauge.get());
+    health.leader.is_none() && health.problem.as_deref() == Some(expected) && gauges == [0, 0]
+}
+
+async fn wait_until_healthy(cluster: &Cluster) {
+    let is_healthy = |host: &Host| {
+        let all_answer = host.metrics.voters_answering.get() == cluster.hosts.len() as i64;
+        host.group.health().problem.is_none() && host.metrics.has_leader.get() == 1 && all_answer
+    };
+    wait_until("all nodes are healthy", || cluster.hosts.values().all(is_healthy)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_is_cut_off_is_unhealthy_until_it_has_contact_again() {
+    let cluster = Cluster::start().await;
+    for is_leader in [false, true] {
+        wait_until_healthy(&cluster).await;
+        let leader = cluster.leader().await;
+        let node = if is_leader { leader } else { cluster.follower(leader) };
+        let host = &cluster.hosts[&node];
+        cluster.network.isolate(node);
+        assert!(host.group.catch_up().await.is_err());
+        wait_until("the node notices", || has_problem(host, "no majority: 1 of 3 voters answer"))
+            .await;
+        cluster.network.heal();
+    }
+    wait_until_healthy(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_node_does_not_believe_in_the_leader_that_it_remembers() {
+    let mut cluster = Cluster::start().await;
+    let follower = cluster.follower(cluster.leader().await);
+    let disk = cluster.stop_node(follower).await;
+    for node in (1..=NODES).filter(|node| *node != follower) {
+        cluster.kill_node(node).await;
+    }
+    cluster.start_node(follower, disk).await;
+    for _ in 0..100 {
+        assert!(has_problem(&cluster.hosts[&follower], "no majority: 1 of 3 voters answer"));
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn heartbeats_of_a_leader_without_a_majority_do_not_make_a_follower_healthy() {
+    let mut cluster = Cluster::start().await;
+    cluster.join(None).await;
+    cluster.join(None).await;
+    cluster.wait_for_members(&[1, 2, 3, 4, 5]).await;
+    wait_until_healthy(&cluster).await;
+    let leader = cluster.leader().await;
+    let left = [leader, cluster.follower(leader)];
+    for node in (1..=5).filter(|node| !left.contains(node)) {
+        cluster.kill_node(node).await;
+    }
+    let notices = |host| has_problem(host, "no majority: 2 of 5 voters answer");
+    wait_until("both nodes notice", || cluster.hosts.values().all(notices)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_catches_up_with_all_acknowledged_commands_or_names_the_leader() {
+    let cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    let follower = &cluster.hosts[&cluster.follower(leader)];
+    let (mut client, _) = cluster.create_session().await;
+    for number in 1..=5 {
+        assert_eq!(client.call(number, set("a", &number.to_string())).await, done());
+        let acknowledged = cluster.hosts[&leader].state().0;
+        follower.group.catch_up().await.unwrap();
+        assert!(follower.state().0 >= acknowledged);
+    }
+    // A leader of an older release does not know the call.
+    cluster.network.lose_calls(Some(Kind::ReadIndex));
+    assert_eq!(follower.group.catch_up().await.unwrap_err().leader, Some(leader));
+}
+
+#[tokio::test(start_paused = true)]
+async fn drained_leader_that_is_cut_off_keeps_running() {
+    let cluster = Cluster::start().await;
+    wait_until_healthy(&cluster).await;
+    let leader = cluster.leader().await;
+    cluster.network.isolate(leader);
+    cluster.hosts[&leader].group.members().set_drained(true);
+    sleep(Duration::from_secs(20)).await;
+    assert!(!cluster.hosts[&leader].has_failed());
+    cluster.network.heal();
+    wait_until_healthy(&cluster).await;
+}
