@@ -8,6 +8,8 @@
 mod lock;
 #[path = "build/manifest.rs"]
 mod manifest;
+#[path = "build/origin.rs"]
+mod origin;
 
 use std::collections::BTreeSet;
 use std::env;
@@ -134,6 +136,7 @@ fn main() {
     let directory = |name| PathBuf::from(env::var_os(name).expect("cargo sets it"));
     let (package, out) = (directory("CARGO_MANIFEST_DIR"), directory("OUT_DIR"));
     let root = package.parent().expect("the crate is in a directory of the workspace");
+    origin::export(root);
     let mut embedder = Embedder { root, out: &out };
     let workspace = Workspace::parse(&embedder.read("Cargo.toml"));
     let lock = embedder.read("Cargo.lock");

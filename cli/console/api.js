@@ -22,8 +22,8 @@ async function request(path, options) {
   return body;
 }
 
-/** Returns `{ leader, members: [{ id, client }] }`. Requests to a node need its result. */
-export const getMembers = () => request("/members");
+/** Returns the JSON of `quorate cluster status`. Requests to a node need its result. */
+export const getStatus = () => request("/status");
 
 /** Sends a GET request to the admin API of a node. */
 export const getFromNode = (node, path) => request(`/nodes/${node}${path}`);

@@ -1,6 +1,6 @@
 // Shows the page that the address names, and refreshes it.
 
-import { getFromNode, getMembers } from "/api.js";
+import { getFromNode, getStatus } from "/api.js";
 import { create } from "/elements.js";
 import { Load } from "/load.js";
 import { pages } from "/pages.js";
@@ -9,29 +9,34 @@ const REFRESH_MS = 2000;
 
 const main = document.querySelector("main");
 const navigation = document.querySelector("nav");
+const verdict = document.querySelector("#verdict");
 const problem = document.querySelector("#problem");
 
-/** The cluster as of the last refresh. A node has its status, or the error of the request. */
+/** The cluster as of the last refresh. A node that does not answer has no status. */
 const cluster = { leader: null, nodes: [], load: new Load() };
 /** Refreshes the open page. */
 let refreshPage = () => {};
 
+/** Shows the verdict of `quorate cluster status` at the top of each page. */
+function showVerdict({ healthy, problems, notes }) {
+  const lines = [...problems, ...notes].map((text) => create("li", {}, text));
+  verdict.className = healthy ? "healthy" : "problem";
+  verdict.replaceChildren(
+    create("strong", { class: healthy ? "good" : "bad" }, healthy ? "The cluster is healthy" : "The cluster is unhealthy"),
+    create("ul", {}, lines),
+  );
+}
+
 async function refreshCluster() {
-  const { leader, members } = await getMembers();
-  const load = async () => {
-    if (leader !== null) cluster.load.add(leader, await getFromNode(leader, "/metrics"));
-  };
-  const status = async (member) => {
-    try {
-      return { ...member, status: await getFromNode(member.id, "/v1/status") };
-    } catch (error) {
-      return { ...member, error: error.message };
-    }
-  };
-  const [nodes] = await Promise.all([Promise.all(members.map(status)), load().catch(() => {})]);
+  const report = await getStatus().catch((error) => ({ healthy: false, problems: [error.message], notes: [], nodes: [] }));
+  const leader = report.leader ?? null;
+  const nodes = report.nodes.map((node) => ({ id: node["node-id"], problems: node.problems, status: node.error ? null : node }));
   Object.assign(cluster, { leader, nodes });
+  showVerdict(report);
   const name = nodes.find((node) => node.status)?.status["cluster-name"] ?? "";
   document.querySelector("#cluster").textContent = name;
+  const metrics = leader === null ? null : await getFromNode(leader, "/metrics").catch(() => null);
+  if (metrics !== null) cluster.load.add(leader, metrics);
 }
 
 /** Shows an error above the page, or hides it. */

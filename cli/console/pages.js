@@ -34,7 +34,7 @@ function openCluster(main, cluster) {
   main.append(cards, create("h2", {}, "Nodes"), nodes);
   const latency = (milliseconds) => (milliseconds === null ? "–" : `${milliseconds.toPrecision(2)} ms`);
   const card = (title, kind) => {
-    const recent = cluster.load.measurements.map((measurement) => measurement[kind]);
+    const recent = (cluster.leader === null ? [] : cluster.load.measurements).map((measurement) => measurement[kind]);
     const { rate, median, high } = recent.at(-1) ?? { rate: 0, median: null, high: null };
     const rates = create("div", { class: "card" },
       create("p", {}, `${title} per second`, create("strong", {}, count(rate))),
@@ -46,12 +46,12 @@ function openCluster(main, cluster) {
     return [rates, latencies];
   };
   const committed = () => Math.max(0, ...cluster.nodes.map((node) => Number(node.status?.["committed-index"] ?? 0)));
-  const note = ({ status, error }) => {
-    const problems = error ? [error] : [status.disk, status.certificate].filter(Boolean);
-    if (status?.["consistency-check"]?.outcome === "differs") problems.push("its data differs from the other nodes");
-    return problems.length === 0
-      ? create("span", { class: "good" }, "no problem")
-      : create("span", { class: "bad" }, problems.join("; "));
+  const note = ({ problems }) => {
+    if (problems.length > 0) return create("span", { class: "bad" }, problems.join("; "));
+    // A node of an older release does not notice that the cluster is down.
+    return cluster.leader === null
+      ? create("span", { class: "bad" }, "no leader")
+      : create("span", { class: "good" }, "no problem");
   };
   const columns = [
     { title: "Node", value: ({ id }) => id },
@@ -59,6 +59,7 @@ function openCluster(main, cluster) {
     { title: "Applied", value: ({ status }) => status && count(status["applied-index"]), number: true },
     { title: "Behind", value: ({ status }) => status && count(committed() - status["applied-index"]), number: true },
     { title: "Module", value: ({ status }) => status?.module && `${status.module.name} ${status.module.version}` },
+    { title: "Version", value: ({ status }) => status?.version },
     { title: "Runs for", value: ({ status }) => status && duration(status["uptime-seconds"]) },
     { title: "State", value: note, wide: true },
   ];

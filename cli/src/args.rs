@@ -287,7 +287,9 @@ pub(crate) struct Capability {
 pub(crate) enum ClusterCommand {
     /// Show the role, indexes and module of every node
     #[command(after_help = "\
-Exit code 5 if there is no leader, or if a node does not answer, is starting, or is stopping.
+Asks all endpoints and all members. Exit code 5 if there is a problem, such as no leader, a node that
+does not answer or still copies the data, or nodes of different clusters. A role with `?` means that
+the node has lost contact.
 
 Examples:
   quorate cluster status
@@ -372,12 +374,12 @@ The file contains all replicated data, with sessions and modules. Protect it lik
 nodes. Only its owner can read it. Tests can start from it (docs/module-testing.md), and
 `quorate module run` can try an upgrade on it.
 
-The leader is asked first. If it does not answer, a follower may save older data: the output names
-the log entry.
+The snapshot contains every command that was answered before. This needs a majority of the nodes.
 
 Examples:
   quorate snapshot save today.snapshot
-  quorate snapshot save today.snapshot --timeout 10m -o json")]
+  quorate snapshot save - | gzip > today.snapshot.gz
+  quorate snapshot save last.snapshot --stale")]
     Save(SnapshotSaveArgs),
     /// Begin a new cluster with a snapshot
     #[command(after_help = "\
@@ -393,13 +395,16 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct SnapshotSaveArgs {
-    /// File to write; asks before it replaces a file
+    /// File to write, or - for standard output; asks before it replaces a file
     pub(crate) file: PathBuf,
+    /// Save without a majority; the snapshot may lack acknowledged commands
+    #[arg(long)]
+    pub(crate) stale: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct SnapshotRestoreArgs {
-    /// File that `quorate snapshot save` has written
+    /// File that `quorate snapshot save` has written, or - for standard input
     pub(crate) file: PathBuf,
     #[command(flatten)]
     pub(crate) source: ConfigSourceArgs,

@@ -9,7 +9,7 @@ use crate::args::GlobalArgs;
 use crate::error::{CliError, Slug};
 use crate::http::{self, RequestError};
 use crate::output::Exit;
-use crate::topology::discover;
+use crate::topology::discover_leader;
 
 /// Pause after the first attempt. It doubles, because a request can have a whole module.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -43,11 +43,29 @@ pub(crate) struct LeaderClient<'a> {
     options: &'a GlobalArgs,
     deadline: Instant,
     admin: Option<String>,
+    /// The given endpoints, and those of the members that were found last. Empty until a node has answered.
+    members: Vec<String>,
 }
 
 impl<'a> LeaderClient<'a> {
     pub(crate) fn new(options: &'a GlobalArgs, deadline: Instant) -> Self {
-        Self { options, deadline, admin: None }
+        Self { options, deadline, admin: None, members: Vec::new() }
+    }
+
+    /// Sends the next request to this admin address first.
+    pub(crate) fn at(self, admin: String) -> Self {
+        Self { admin: Some(admin), ..self }
+    }
+
+    /// Returns the admin address of the leader. Prefers one that has not `failed`.
+    async fn find(&mut self, failed: &[String]) -> Result<String, Box<CliError>> {
+        let endpoints = match &self.members[..] {
+            [] => self.options.endpoints(),
+            members => members.to_vec(),
+        };
+        let topology = discover_leader(endpoints, failed, self.deadline).await?;
+        self.members = topology.all_endpoints(self.options.endpoints());
+        topology.leader_admin().ok_or_else(|| no_leader("no node leads"))
     }
 
     /// Sends a request, and retries until the deadline while the leader changes. `send` gets the
@@ -63,22 +81,26 @@ impl<'a> LeaderClient<'a> {
         // If one attempt has an unknown outcome, so has the whole request.
         let mut unknown: Option<Box<CliError>> = None;
         let mut pause = RETRY_PAUSE;
+        let mut failed = Vec::new();
         loop {
             let admin = match self.admin.take() {
-                Some(admin) => Some(admin),
-                None => match discover(self.options, self.deadline).await {
-                    Ok(topology) => topology.leader_admin(),
-                    Err(error) => return Err(unknown.unwrap_or(error)),
-                },
+                Some(admin) => Ok(admin),
+                None => self.find(&failed).await,
             };
             let next = match admin {
-                None => NextStep::Retry(no_leader("no node leads")),
-                Some(admin) => match send(admin.clone(), self.deadline).await {
+                // If no node has ever answered, the endpoints are probably wrong.
+                Err(error) if self.members.is_empty() => return Err(unknown.unwrap_or(error)),
+                Err(error) => NextStep::Retry(error),
+                Ok(admin) => match send(admin.clone(), self.deadline).await {
                     Ok(answer) => {
                         self.admin = Some(admin);
                         return Ok(answer);
                     }
-                    Err(error) => next_step(&admin, error, unconfirmed),
+                    Err(error) => {
+                        let next = next_step(&admin, error, unconfirmed);
+                        failed = vec![admin];
+                        next
+                    }
                 },
             };
             match next {
@@ -210,7 +232,7 @@ mod tests {
             ("no-session", Exit::REFUSED, Slug::NoSession),
             ("session-continued", Exit::REFUSED, Slug::NotApplied),
             ("limit-unknown", Exit::REFUSED, Slug::LimitsRefused),
-            ("of-a-later-release", Exit::REFUSED, Slug::NotApplied),
+            ("of-a-later-release", Exit::UNKNOWN, Slug::NodeError),
         ] {
             let next = after_refusal(refusal(code, None), UnconfirmedPolicy::Retry);
             assert_eq!(failed(next), Some((exit, slug)), "{code}");

@@ -19,6 +19,7 @@ mod payload;
 mod progress;
 mod session;
 mod signals;
+mod survey;
 mod topology;
 
 use std::process::ExitCode;
@@ -30,6 +31,7 @@ use args::{Cli, ClusterCommand, Command, GlobalArgs, RepairCommand, SnapshotComm
 use commands::*;
 use error::CliError;
 use output::{Exit, log_to_stderr, print_result};
+use quorate_runtime::build::BuildInfo;
 
 /// Nodes often free memory on another thread than the one that allocated it. mimalloc is made for
 /// that.
@@ -38,6 +40,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     completion::answer_shell();
+    let (commit, rustc) = (env!("QUORATE_COMMIT"), env!("QUORATE_RUSTC"));
+    BuildInfo { commit, rustc, ..BuildInfo::current() }.set_current();
     let Cli { options, command } = Cli::from_process();
     let exit = run(&command, &options).unwrap_or_else(|error| {
         error.report(options.output, options.is_colored());
@@ -81,12 +85,12 @@ fn run(command: &Command, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
             SessionCommand::Close(args) => online(commands::session::close(args, options), options),
         },
         Command::Cluster(command) => match command {
-            ClusterCommand::Status => online(cluster_status::run(options), options),
+            ClusterCommand::Status => online(as_operator(cluster_status::run(options)), options),
             ClusterCommand::Token(args) => online(cluster_members::token(args, options), options),
             ClusterCommand::Remove(args) => online(cluster_members::remove(args, options), options),
             ClusterCommand::Lead(args) => online(cluster_members::lead(args, options), options),
             ClusterCommand::Drain(args) => online(cluster_members::drain(args, options), options),
-            ClusterCommand::Hash => online(cluster_hash::run(options), options),
+            ClusterCommand::Hash => online(as_operator(cluster_hash::run(options)), options),
         },
         Command::Identity(command) => commands::identity::run(command, options),
         Command::Limits(LimitsCommand::Show) => online(limits::show(options), options),
@@ -114,6 +118,14 @@ fn run(command: &Command, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
             print_result(&json, |_| format!("quorate {version}"), options)
         }
     }
+}
+
+/// Checks the identity first, for a command that would report a refusal as a problem of each node.
+async fn as_operator(
+    command: impl Future<Output = Result<Exit, Box<CliError>>>,
+) -> Result<Exit, Box<CliError>> {
+    identity::check_operator()?;
+    command.await
 }
 
 /// Runs a command that talks to a cluster.

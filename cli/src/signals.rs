@@ -14,6 +14,7 @@ pub(crate) struct Signals {
     quit: Signal,
     terminate: Signal,
     hangup: Option<Signal>,
+    had_terminal: bool,
 }
 
 impl Signals {
@@ -27,6 +28,7 @@ impl Signals {
             quit: listen(SignalKind::quit())?,
             terminate: listen(SignalKind::terminate())?,
             hangup: if ignores_hangup() { None } else { Some(listen(SignalKind::hangup())?) },
+            had_terminal: has_terminal(),
         })
     }
 
@@ -45,6 +47,20 @@ impl Signals {
             _ = hangup => Exit::HUNG_UP,
         }
     }
+
+    /// Waits for a signal that stops a node. SIGHUP does so only if the terminal of the node was closed.
+    /// Otherwise its sender wants a reload.
+    pub(crate) async fn next_stop(&mut self) {
+        while self.next().await == Exit::HUNG_UP && (!self.had_terminal || has_terminal()) {
+            tracing::info!(
+                "ignored SIGHUP: identity files are reloaded by themselves, and the configuration at a restart"
+            );
+        }
+    }
+}
+
+fn has_terminal() -> bool {
+    fs::File::open("/dev/tty").is_ok()
 }
 
 /// Returns true if this process should outlive its terminal, because `nohup` started it.

@@ -1,6 +1,7 @@
 //! Finds the members of the cluster and its leader. This needs no session.
 
 use std::io;
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -17,21 +18,35 @@ use crate::{http, identity};
 
 #[derive(Debug)]
 pub(crate) struct DiscoveredTopology {
-    /// The first answer that names a leader, or else the first answer.
+    /// The best answer: with a leader, or at least with members.
     pub(crate) topology: Topology,
-    /// Endpoints that answered, in the order of their answers.
-    answered: Vec<String>,
+    /// The endpoints with their answers, in the order of the answers.
+    pub(crate) answers: Vec<(String, Result<Topology, String>)>,
     /// The results of all endpoints, one per line, for error messages.
     pub(crate) results: Vec<String>,
 }
 
-/// Finds the leader. If no node knows a leader, returns the members after all endpoints have
-/// answered.
+/// Time for the other endpoints, once one has named the members.
+const GRACE_TIME: Duration = Duration::from_secs(2);
+
+/// Finds the leader. If no node knows a leader, returns only the members.
 pub(crate) async fn discover(
     options: &GlobalArgs,
     deadline: Instant,
 ) -> Result<DiscoveredTopology, Box<CliError>> {
-    discover_until(options, deadline, |topology| topology.leader.is_some()).await
+    discover_leader(options.endpoints(), &[], deadline).await
+}
+
+/// Finds the leader, and prefers one that is not at the admin addresses `failed`. A leader that is cut
+/// off still names itself.
+pub(crate) async fn discover_leader(
+    endpoints: Vec<String>,
+    failed: &[String],
+    deadline: Instant,
+) -> Result<DiscoveredTopology, Box<CliError>> {
+    let is_new =
+        |topology: &Topology| leader(topology).is_some_and(|it| !failed.contains(&it.admin));
+    discover_until(endpoints, deadline, GRACE_TIME, is_new).await
 }
 
 /// Finds the members, from the first node that knows them.
@@ -39,45 +54,61 @@ pub(crate) async fn discover_members(
     options: &GlobalArgs,
     deadline: Instant,
 ) -> Result<DiscoveredTopology, Box<CliError>> {
-    discover_until(options, deadline, |topology| !topology.members.is_empty()).await
+    let has_members = |topology: &Topology| !topology.members.is_empty();
+    discover_until(options.endpoints(), deadline, GRACE_TIME, has_members).await
 }
 
-/// Asks all endpoints at once, until an answer is enough.
-async fn discover_until(
+/// Waits for all endpoints. Silent ones take at most half of the time.
+pub(crate) async fn discover_all(
     options: &GlobalArgs,
     deadline: Instant,
-    is_enough: fn(&Topology) -> bool,
 ) -> Result<DiscoveredTopology, Box<CliError>> {
-    let mut requests: FuturesUnordered<_> = options
-        .endpoints()
-        .into_iter()
-        .map(|endpoint| async move {
-            let answer = timeout_at(deadline, ask(&endpoint)).await;
-            (endpoint, answer.unwrap_or_else(|_| Err("no answer in time".to_owned())))
-        })
-        .collect();
+    let grace = deadline.saturating_duration_since(Instant::now()) / 2;
+    discover_until(options.endpoints(), deadline, grace, |_| false).await
+}
+
+/// Asks all endpoints at once, until an answer is enough, or until `grace` after the first answer with
+/// members.
+async fn discover_until(
+    endpoints: Vec<String>,
+    mut deadline: Instant,
+    grace: Duration,
+    is_enough: impl Fn(&Topology) -> bool,
+) -> Result<DiscoveredTopology, Box<CliError>> {
+    let mut requests: FuturesUnordered<_> =
+        endpoints.iter().map(async |endpoint| (endpoint.clone(), ask(endpoint).await)).collect();
+    let rank = |it: &Topology| (is_enough(it), leader(it).is_some(), !it.members.is_empty());
     let mut best: Option<Topology> = None;
-    let mut results = Vec::new();
-    let mut answered = Vec::new();
-    while let Some((endpoint, answer)) = requests.next().await {
-        match answer {
-            Ok(topology) => {
-                results.push(match topology.leader {
-                    Some(leader) => format!("{endpoint}: node {leader} leads"),
-                    None => format!("{endpoint}: knows no leader"),
-                });
-                answered.push(endpoint);
-                if is_enough(&topology) {
-                    best = Some(topology);
-                    break;
-                }
-                best.get_or_insert(topology);
+    let mut answers = Vec::new();
+    while !best.as_ref().is_some_and(&is_enough)
+        && let Ok(Some((endpoint, answer))) = timeout_at(deadline, requests.next()).await
+    {
+        if let Ok(topology) = &answer {
+            if !topology.members.is_empty() {
+                deadline = deadline.min(Instant::now() + grace);
             }
-            Err(error) => results.push(format!("{endpoint}: {error}")),
+            if best.as_ref().is_none_or(|best| rank(best) < rank(topology)) {
+                best = Some(topology.clone());
+            }
+        }
+        answers.push((endpoint, answer));
+    }
+    for endpoint in endpoints.iter().filter(|_| !best.as_ref().is_some_and(&is_enough)) {
+        if answers.iter().all(|(answered, _)| answered != endpoint) {
+            answers.push((endpoint.clone(), Err("no answer in time".to_owned())));
         }
     }
+    let result = |(endpoint, answer): &(String, Result<Topology, String>)| match answer {
+        Ok(Topology { leader: Some(leader), .. }) => format!("{endpoint}: node {leader} leads"),
+        Ok(_) => format!("{endpoint}: knows no leader"),
+        Err(error) => format!("{endpoint}: {error}"),
+    };
+    let mut results: Vec<String> = answers.iter().map(result).collect();
     results.sort();
     let Some(topology) = best else {
+        if let Some(refusal) = http::refused_keys(&results) {
+            return Err(refusal);
+        }
         let text = format!("no node answers\n  {}", results.join("\n  "));
         return Err(CliError::new(Exit::UNREACHABLE, Slug::Unreachable, text).hint(
             "check that the nodes run, and that --endpoints has their client endpoints, by\n\
@@ -89,7 +120,11 @@ async fn discover_until(
         return Err(CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text)
             .hint("a new cluster forms when all configured nodes have started"));
     }
-    Ok(DiscoveredTopology { topology, answered, results })
+    Ok(DiscoveredTopology { topology, answers, results })
+}
+
+fn leader(topology: &Topology) -> Option<&Member> {
+    topology.members.iter().find(|member| Some(member.node) == topology.leader)
 }
 
 async fn ask(endpoint: &str) -> Result<Topology, String> {
@@ -122,8 +157,7 @@ async fn ask(endpoint: &str) -> Result<Topology, String> {
 
 impl DiscoveredTopology {
     fn leader(&self) -> Option<&Member> {
-        let leader = self.topology.leader?;
-        self.topology.members.iter().find(|member| member.node == leader)
+        leader(&self.topology)
     }
 
     /// Returns the leader's admin address.
@@ -148,7 +182,9 @@ impl DiscoveredTopology {
     /// Returns the endpoints of all nodes. Those that have just answered come first.
     pub(crate) fn all_endpoints(&self, given: Vec<String>) -> Vec<String> {
         let members = self.topology.members.iter().map(|member| member.client.clone());
-        without_duplicates(self.answered.iter().cloned().chain(given).chain(members))
+        let answered = self.answers.iter().filter(|(_, answer)| answer.is_ok());
+        let answered = answered.map(|(endpoint, _)| endpoint.clone());
+        without_duplicates(answered.chain(given).chain(members))
     }
 
     /// Gets the JSON at `path` of the admin API from the leader, or from another node if the leader
@@ -189,7 +225,10 @@ mod tests {
         let members = vec![member(1), member(2), member(3)];
         let mut discovered = DiscoveredTopology {
             topology: Topology { leader: Some(NodeId(2)), members },
-            answered: vec!["tcp://node-9:7400".to_owned()],
+            answers: vec![(
+                "tcp://node-9:7400".to_owned(),
+                Ok(Topology { leader: None, members: Vec::new() }),
+            )],
             results: Vec::new(),
         };
         assert_eq!(discovered.admins(), ["node-2:7402", "node-1:7402", "node-3:7402"]);

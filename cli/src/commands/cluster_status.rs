@@ -1,34 +1,46 @@
-//! `quorate cluster status`: shows the status of every node.
+//! `quorate cluster status`: shows the status of every node, and judges the cluster.
 
 use std::time::Duration;
 
-use futures::future::join_all;
-use quorate_node::admin::{LAG_MAX, MemberStatus, Role, Status};
+use quorate_node::admin::{LAG_MAX, MemberInfo, MemberStatus, Role, Status};
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::args::GlobalArgs;
 use crate::error::{CliError, Slug};
-use crate::http;
+use crate::http::{self, RequestError};
 use crate::leader::{LeaderClient, UnconfirmedPolicy};
 use crate::output::{Exit, format_table, print_result};
-use crate::topology::discover;
+use crate::survey::{Survey, SurveyedNode};
 
 /// Time for the leader to list the members.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The verdict on a cluster. The console shows it, too.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct ClusterReport {
+pub(crate) struct ClusterReport {
     healthy: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<String>,
+    /// The problems of the whole cluster, and then those of each node.
     problems: Vec<String>,
-    nodes: Vec<NodeStatus>,
+    /// Settings of operators, changes under way and warnings. They do not make the cluster unhealthy.
+    notes: Vec<String>,
+    nodes: Vec<NodeReport>,
     /// The members and the invited nodes, as the leader sees them. Empty if the leader does not
     /// answer.
     members: Vec<MemberStatus>,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeReport {
+    #[serde(flatten)]
+    status: NodeStatus,
+    problems: Vec<String>,
+    #[serde(skip)]
+    member: Member,
 }
 
 #[derive(Debug, Serialize)]
@@ -44,76 +56,76 @@ enum NodeStatus {
 }
 
 pub(crate) async fn run(options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
-    let deadline = Instant::now() + options.timeout;
-    let members = discover(options, deadline).await?.topology.members;
-    let nodes = members.iter().map(|member| get_status(member, deadline));
-    let nodes = join_all(nodes).await;
-    let mut leader = LeaderClient::new(options, Instant::now() + MEMBERS_TIMEOUT);
-    let get = async |admin: String, deadline| http::get(&admin, "/v1/members", deadline).await;
-    let members = match leader.request(UnconfirmedPolicy::Retry, get).await {
-        Err(error) if error.slug() == Slug::NodeTooOld => Ok(Vec::new()),
-        members => members,
-    };
-    let report = ClusterReport::new(nodes, members.map_err(|error| error.message()));
+    let report = ClusterReport::ask(options, Instant::now() + options.timeout).await?;
     print_result(&report, ClusterReport::text, options)?;
     if report.healthy {
         return Ok(Exit::OK);
     }
     let text = report.problems.join("\n  ");
-    Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, text))
-}
-
-async fn get_status(member: &Member, deadline: Instant) -> NodeStatus {
-    match http::get::<Status>(&member.admin, "/v1/status", deadline).await {
-        Ok(status) => NodeStatus::Answered(Box::new(status)),
-        Err(error) => NodeStatus::Silent {
-            node_id: member.node.to_string(),
-            client: member.client.clone(),
-            error: error.to_string(),
-        },
-    }
+    Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, text)
+        .hint("`quorate explain cluster-unhealthy` says what to do"))
 }
 
 impl ClusterReport {
-    /// `members` is the answer of the leader. Only the leader notices a node that runs, but takes no part
-    /// in the cluster.
-    fn new(nodes: Vec<NodeStatus>, members: Result<Vec<MemberStatus>, String>) -> Self {
-        let mut problems = Vec::new();
-        // If two nodes believe that they lead, the one with the newer term is right.
-        let leaders = nodes.iter().filter_map(|node| match node {
-            NodeStatus::Answered(status) if status.role == Role::Leader => Some(status),
+    pub(crate) async fn ask(
+        options: &GlobalArgs,
+        deadline: Instant,
+    ) -> Result<Self, Box<CliError>> {
+        let survey = Survey::take(options, deadline).await?;
+        // If all nodes refuse the operator, nothing is known about the cluster.
+        let refusal = survey.nodes.iter().find_map(|node| match &node.status {
+            Err(RequestError::Refused(_, refusal)) => Some(refusal),
             _ => None,
         });
-        let leader = leaders.max_by_key(|status| status.term).map(|status| status.node_id);
+        if let Some(refusal) = refusal.filter(|_| survey.statuses().next().is_none()) {
+            return Err(refusal.clone().into());
+        }
+        let Some((leader, _)) = leader(&survey).filter(|_| survey.different_clusters().is_none())
+        else {
+            return Ok(Self::new(survey, Ok(Vec::new())));
+        };
+        let deadline = Instant::now() + MEMBERS_TIMEOUT;
+        let mut leader = LeaderClient::new(options, deadline).at(leader.admin.clone());
+        let get = async |admin: String, deadline| http::get(&admin, "/v1/members", deadline).await;
+        let members = match leader.request(UnconfirmedPolicy::Retry, get).await {
+            Err(error) if error.slug() == Slug::NodeTooOld => Ok(Vec::new()),
+            members => members,
+        };
+        Ok(Self::new(survey, members.map_err(|error| error.message())))
+    }
+
+    /// `members` is the answer of the leader. Only the leader notices a node that runs, but takes no part
+    /// in the cluster.
+    fn new(survey: Survey, members: Result<Vec<MemberStatus>, String>) -> Self {
+        let mut problems = Vec::from_iter(survey.different_clusters());
+        // A node of 386b63d has no verdict, but lists the members only if a majority confirms it.
+        let lost_majority = lost_majority(&survey);
+        let leader = leader(&survey).filter(|_| members.is_ok() || lost_majority.is_none());
+        let leader = leader.map(|(_, status)| status.node_id.to_string());
         if leader.is_none() {
             problems.push("no node leads".to_owned());
+            problems.extend(lost_majority);
         } else if let Err(error) = &members {
             problems.push(format!("the leader does not list the members: {error}"));
         }
-        for node in &nodes {
-            match node {
-                NodeStatus::Silent { node_id, error, .. } => {
-                    problems.push(format!("node {node_id} does not answer: {error}"));
-                }
-                NodeStatus::Answered(status) => {
-                    let id = status.node_id;
-                    if status.role == Role::Stopped {
-                        problems.push(format!("node {id} is starting or stopping"));
-                    }
-                    if let Some(disk) = &status.disk {
-                        problems.push(format!("node {id}: {disk}"));
-                    }
-                    if status.module.is_none() {
-                        problems.push(format!("node {id} has no active module"));
-                    }
-                    let seen = members.iter().flatten().find(|member| member.id == id);
-                    problems.extend(seen.and_then(voter_problem));
-                }
-            }
+        if let Some(groups) = survey.groups(|status| status.clients_hash.as_deref()) {
+            problems.push(format!("the nodes have different lists of clients: {groups}"));
         }
-        let leader = leader.map(|leader| leader.to_string());
         let members = members.unwrap_or_default();
-        Self { healthy: problems.is_empty(), leader, problems, nodes, members }
+        let mut notes: Vec<String> = survey.statuses().flat_map(notes).collect();
+        notes.extend(
+            members.iter().filter_map(|it| Some(format!("node {}: {}", it.id, it.note.as_ref()?))),
+        );
+        notes.extend(survey.stray_endpoints);
+        let nodes: Vec<_> =
+            survey.nodes.into_iter().map(|node| NodeReport::new(node, &members)).collect();
+        problems.extend(nodes.iter().flat_map(|node| node.problems.clone()));
+        Self { healthy: problems.is_empty(), leader, problems, notes, nodes, members }
+    }
+
+    /// Returns the addresses of the nodes.
+    pub(crate) fn addresses(&self) -> Vec<Member> {
+        self.nodes.iter().map(|node| node.member.clone()).collect()
     }
 
     fn text(&self) -> String {
@@ -128,48 +140,149 @@ impl ClusterReport {
             "SESSIONS",
             "MODULE",
             "UPTIME",
+            "VERSION",
+            "CLIENT,RAFT,ADMIN",
         ];
-        let rows = self.nodes.iter().map(|node| match node {
-            NodeStatus::Answered(status) => status_row(status),
-            NodeStatus::Silent { node_id, client, .. } => {
-                vec![node_id.clone(), client.clone(), "unreachable".to_owned()]
-            }
-        });
-        let table = format_table(&header, rows);
-        let warnings = self.nodes.iter().filter_map(|node| match node {
-            NodeStatus::Answered(status) => {
-                Some(format!("\nnode {}: {}", status.node_id, status.certificate.as_ref()?))
-            }
+        let statuses = self.nodes.iter().filter_map(|node| match &node.status {
+            NodeStatus::Answered(status) => Some(status),
             NodeStatus::Silent { .. } => None,
         });
-        let notes = self.members.iter().filter_map(|member| {
-            let note = member.note.as_ref()?;
-            Some(format!("\nnode {}: {note}", member.id))
+        let known: Vec<&MemberInfo> = statuses.flat_map(|status| &status.members).collect();
+        let rows = self.nodes.iter().map(|NodeReport { status, member, .. }| {
+            let mut row = match status {
+                NodeStatus::Answered(status) => status_row(status),
+                NodeStatus::Silent { node_id, .. } => {
+                    vec![node_id.clone(), String::new(), "unreachable".to_owned()]
+                }
+            };
+            row.resize(header.len() - 1, String::new());
+            let info = known.iter().find(|it| (it.id, &it.admin) == (member.node.0, &member.admin));
+            row.push(addresses([&member.client, info.map_or("?", |it| &it.raft), &member.admin]));
+            row
         });
-        warnings.chain(notes).fold(table, |text, note| text + &note)
+        self.notes.iter().fold(format_table(&header, rows), |text, note| text + "\n" + note)
     }
 }
 
-/// Returns why a voter does not help the cluster.
-fn voter_problem(member: &MemberStatus) -> Option<String> {
-    let id = member.id;
-    let behind = member.behind.filter(|behind| *behind > LAG_MAX);
-    match (member.voter, member.answers, behind) {
-        (true, false, _) => Some(format!("node {id} does not answer the leader")),
-        (true, true, Some(behind)) => Some(format!("node {id} lacks {behind} log entries")),
-        _ => None,
+impl NodeReport {
+    fn new(SurveyedNode { member, status }: SurveyedNode, members: &[MemberStatus]) -> Self {
+        let id = member.node;
+        let (problems, status) = match status {
+            Ok(status) => {
+                let mut problems = node_problems(&status);
+                if status.node_id == id.0 {
+                    problems.extend(member_problem(id.0, members));
+                } else {
+                    problems.push(format!(
+                        "node {} answers at the address of node {id}",
+                        status.node_id
+                    ));
+                }
+                (problems, NodeStatus::Answered(Box::new(status)))
+            }
+            Err(error) => {
+                let is_refusal = matches!(error, RequestError::Refused(..));
+                let verb = if is_refusal { "refuses the request" } else { "does not answer" };
+                let (node_id, client, error) =
+                    (id.to_string(), member.client.clone(), error.to_string());
+                (
+                    vec![format!("node {id} {verb}: {error}")],
+                    NodeStatus::Silent { node_id, client, error },
+                )
+            }
+        };
+        Self { status, problems, member }
     }
+}
+
+/// Returns the node that leads by its own verdict. Of two such nodes, the one with the newer term is right.
+fn leader(survey: &Survey) -> Option<(&Member, &Status)> {
+    let answered =
+        survey.nodes.iter().filter_map(|it| Some((&it.member, it.status.as_ref().ok()?)));
+    let leaders =
+        answered.filter(|(_, it)| it.role == Role::Leader && it.leader == Some(it.node_id));
+    leaders.max_by_key(|(_, status)| status.term)
+}
+
+/// Returns a message if no majority of the voters answers this process.
+fn lost_majority(survey: &Survey) -> Option<String> {
+    let newest = survey.statuses().max_by_key(|status| status.committed_index)?;
+    let voters: Vec<u64> = newest.members.iter().filter(|it| it.voter).map(|it| it.id).collect();
+    let answers = |it: &&Status| voters.contains(&it.node_id) && it.cluster_id == newest.cluster_id;
+    let (answering, voters) = (survey.statuses().filter(answers).count(), voters.len());
+    (voters > 0 && answering <= voters / 2)
+        .then(|| format!("no majority: {answering} of {voters} voters answer"))
+}
+
+/// Returns the problems that a node reports.
+fn node_problems(status: &Status) -> Vec<String> {
+    let id = status.node_id;
+    let mut problems = Vec::new();
+    if status.role == Role::Stopped {
+        problems.push(format!("node {id} is starting or stopping"));
+    } else if let Some(problem) = status.health.as_ref().and_then(|health| health.problem.as_ref())
+    {
+        problems.push(format!("node {id}: {problem}"));
+    } else if status.consistency_check.as_ref().is_some_and(|check| check.outcome != "agrees") {
+        problems.push(format!("node {id}: the data of the nodes differs"));
+    }
+    if status.module.is_none() {
+        problems.push(format!("node {id} has no active module"));
+    }
+    let warnings = [&status.other_cluster, &status.disk, &status.identity].into_iter().flatten();
+    problems.extend(warnings.map(|warning| format!("node {id}: {warning}")));
+    problems
+}
+
+fn notes(status: &Status) -> impl Iterator<Item = String> {
+    let drained =
+        status.drained.then_some("drained, until `quorate cluster drain --off` or a restart");
+    let notes = drained.into_iter().chain(status.certificate.as_deref());
+    notes.map(|note| format!("node {}: {note}", status.node_id))
+}
+
+/// Returns why a member does not help the cluster, as the leader sees it.
+fn member_problem(id: u64, members: &[MemberStatus]) -> Option<String> {
+    let member = members.iter().find(|member| member.id == id)?;
+    if !member.answers {
+        return Some(format!("node {id} does not answer the leader"));
+    }
+    if let Some(behind) = member.behind.filter(|behind| *behind > LAG_MAX) {
+        return Some(format!("node {id} lacks {behind} log entries"));
+    }
+    // A learner stays one only if its vote would make the number of voters even.
+    let voters = members.iter().filter(|it| it.voter).count();
+    let learners = members.iter().filter(|it| !it.voter && it.behind.is_some()).count();
+    let is_spare = member.note.as_ref().is_some_and(|note| note.starts_with("spare"));
+    let is_settled = member.voter || (is_spare && voters % 2 == 1 && learners == 1);
+    (!is_settled).then(|| format!("node {id} is still joining or leaving"))
+}
+
+/// Joins addresses, and leaves out a host that repeats: `10.0.0.1:7400,7401,7402`.
+fn addresses(addresses: [&str; 3]) -> String {
+    let mut last_host = None;
+    let short = addresses.map(|address| {
+        let address = address.trim_start_matches("tcp://");
+        match address.rsplit_once(':') {
+            Some((host, port)) if last_host.replace(host) == Some(host) => port,
+            _ => address,
+        }
+    });
+    short.join(",")
 }
 
 fn status_row(status: &Status) -> Vec<String> {
-    let module = status.module.as_ref().map(|module| {
-        let hash = module.hash.get(..8).unwrap_or(&module.hash);
-        format!("{} {} ({hash})", module.name, module.version)
-    });
+    let module =
+        status.module.as_ref().map(|it| format!("{} {} ({:.8})", it.name, it.version, it.hash));
+    let role = match (status.role, status.leader) {
+        (Role::Leader | Role::Follower, None) => format!("{}?", status.role),
+        (role, _) => role.to_string(),
+    };
+    let commit = status.commit.as_ref().map(|commit| format!(" ({commit})"));
     vec![
         status.node_id.to_string(),
         status.name.clone(),
-        status.role.to_string(),
+        role,
         status.term.to_string(),
         status.last_log_index.to_string(),
         status.committed_index.to_string(),
@@ -177,101 +290,9 @@ fn status_row(status: &Status) -> Vec<String> {
         status.sessions.to_string(),
         module.unwrap_or_else(|| "-".to_owned()),
         format!("{:.0}s", status.uptime_seconds),
+        format!("{}{}", status.version, commit.unwrap_or_default()),
     ]
 }
 
 #[cfg(test)]
-mod tests {
-    use quorate_node::admin::ModuleStatus;
-
-    use super::*;
-
-    fn status(node_id: u64, role: Role) -> Status {
-        let module = ModuleStatus {
-            name: "kv".to_owned(),
-            version: "0.1.0".to_owned(),
-            hash: "0123456789abcdef".to_owned(),
-            state_version: 1,
-        };
-        Status {
-            node_id,
-            name: format!("node-{node_id}"),
-            cluster_name: "dev".to_owned(),
-            cluster_id: Some("ab".to_owned()),
-            role,
-            leader: Some(1),
-            term: 3,
-            last_log_index: 1200,
-            committed_index: 1200,
-            applied_index: 1199,
-            module: Some(module),
-            sessions: 2,
-            members: Vec::new(),
-            hash: "cd".to_owned(),
-            uptime_seconds: 61.7,
-            version: "0.1.0".to_owned(),
-            disk: None,
-            certificate: None,
-            consistency_check: None,
-        }
-    }
-
-    fn answered(status: Status) -> NodeStatus {
-        NodeStatus::Answered(Box::new(status))
-    }
-
-    #[test]
-    fn table_has_a_row_for_each_node() {
-        let silent = NodeStatus::Silent {
-            node_id: "3".to_owned(),
-            client: "tcp://127.0.0.1:7420".to_owned(),
-            error: "refused".to_owned(),
-        };
-        let nodes =
-            vec![answered(status(1, Role::Leader)), answered(status(2, Role::Follower)), silent];
-        let report = ClusterReport::new(nodes, Ok(Vec::new()));
-        assert_eq!(report.problems, ["node 3 does not answer: refused"]);
-        let text = report.text();
-        insta::with_settings!({ omit_expression => true }, { insta::assert_snapshot!(text) });
-    }
-
-    fn problems(nodes: &[(u64, Role)], members: Result<Vec<MemberStatus>, String>) -> Vec<String> {
-        let nodes = nodes.iter().map(|(id, role)| answered(status(*id, *role)));
-        let report = ClusterReport::new(nodes.collect(), members);
-        assert_eq!(report.healthy, report.problems.is_empty());
-        report.problems
-    }
-
-    #[test]
-    fn healthy_cluster_has_a_leader_and_all_nodes() {
-        let with = |role| problems(&[(1, Role::Leader), (2, role)], Ok(Vec::new()));
-        assert_eq!(with(Role::Follower), Vec::<String>::new());
-        assert_eq!(with(Role::Stopped), ["node 2 is starting or stopping"]);
-        let error = || Err("it does not answer".to_owned());
-        assert_eq!(problems(&[(2, Role::Candidate)], error()), ["no node leads"]);
-        let unlisted = "the leader does not list the members: it does not answer";
-        assert_eq!(problems(&[(1, Role::Leader)], error()), [unlisted]);
-    }
-
-    #[test]
-    fn leader_tells_which_voters_do_not_help() {
-        let with = |voter, answers, behind| {
-            let member = MemberStatus { id: 2, voter, answers, behind: Some(behind), note: None };
-            problems(&[(1, Role::Leader), (2, Role::Follower)], Ok(vec![member]))
-        };
-        assert_eq!(with(true, true, LAG_MAX), Vec::<String>::new());
-        assert_eq!(with(true, true, 5000), ["node 2 lacks 5000 log entries"]);
-        assert_eq!(with(true, false, 0), ["node 2 does not answer the leader"]);
-        // A new node copies the data first.
-        assert_eq!(with(false, true, 5000), Vec::<String>::new());
-    }
-
-    #[test]
-    fn leader_has_the_newer_term() {
-        let mut newer = status(2, Role::Leader);
-        newer.term = 4;
-        let nodes = vec![answered(newer), answered(status(1, Role::Leader))];
-        let report = ClusterReport::new(nodes, Ok(Vec::new()));
-        assert_eq!(report.leader.as_deref(), Some("2"));
-    }
-}
+mod status_test;

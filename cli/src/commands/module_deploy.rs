@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use quorate_core::stored_modules::{chunks, hash_of};
 use quorate_node::admin::{
-    ActivatedModuleInfo, ActivationOptions, ModuleOverview, Status, UploadedModuleInfo, hex,
+    ActivatedModuleInfo, ActivationOptions, MemberInfo, ModuleOverview, Status, UploadedModuleInfo,
+    hex,
 };
 use quorate_node::modules::Mode;
 use quorate_schema::{Impact, Schema};
@@ -24,13 +26,14 @@ use crate::local_admission::read_module;
 use crate::output::{Exit, print_result};
 use crate::payload::read_module_argument;
 use crate::progress::Progress;
-use crate::topology::discover;
 
 /// Time for which one request waits for the nodes to compile the module. Between two requests, the
 /// progress bar shows which nodes are not ready.
 const READY_POLL: Duration = Duration::from_secs(1);
 /// Pause between two looks at the progress of an upload or of the nodes.
 const POLL_PAUSE: Duration = Duration::from_millis(200);
+/// Time for a node to tell how far it is.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn deploy(
     args: &ModuleDeployArgs,
@@ -244,22 +247,36 @@ impl<'a> Deployment<'a> {
         activated
     }
 
-    /// Waits until every node has applied the log entry `index`, or with `--force` a majority. Returns
+    /// Waits until every member has applied the log entry `index`, or with `--force` a majority. Returns
     /// the nodes.
     async fn wait_for_nodes(
-        &self,
+        &mut self,
         index: u64,
         output: &DeployOutput,
     ) -> Result<Vec<String>, Box<CliError>> {
-        let members = discover(self.options, self.deadline).await?.topology.members;
-        self.progress.begin(members.len() as u64, "waiting for the nodes to apply it");
+        let get = async |admin: String, deadline| http::get(&admin, "/v1/status", deadline).await;
+        let mut newest: Status = self.leader.request(UnconfirmedPolicy::Retry, get).await?;
+        self.progress.begin(newest.members.len() as u64, "waiting for the nodes to apply it");
         loop {
+            let members = newest.members.clone();
+            let deadline = Instant::now() + STATUS_TIMEOUT;
+            let get = async |it: &MemberInfo| {
+                http::get::<Status>(&it.admin, "/v1/status", deadline).await
+            };
+            let statuses = join_all(members.iter().map(get)).await;
             let (mut ready, mut behind) = (Vec::new(), Vec::new());
-            for member in &members {
-                let id = member.node;
-                let deadline = http::share_of_time(self.deadline, members.len());
-                match http::get::<Status>(&member.admin, "/v1/status", deadline).await {
-                    Ok(status) if status.applied_index >= index => ready.push(id.to_string()),
+            for (MemberInfo { id, .. }, status) in members.iter().zip(statuses) {
+                match status {
+                    Ok(status)
+                        if status.applied_index >= index
+                            && status.cluster_id == newest.cluster_id =>
+                    {
+                        ready.push(id.to_string());
+                        // Members may leave meanwhile.
+                        if status.applied_index >= newest.applied_index {
+                            newest = status;
+                        }
+                    }
                     Ok(status) => {
                         behind.push(format!("node {id} is at entry {}", status.applied_index));
                     }

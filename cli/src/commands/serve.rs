@@ -11,6 +11,7 @@ use quorate_node::config::{self, Config, LogFormat};
 use quorate_node::error_chain::ErrorChain;
 use quorate_node::node::{Node, StartError, raft_group};
 use quorate_runtime::drive::Driver;
+use sd_notify::NotifyState;
 use tracing_subscriber::EnvFilter;
 
 use crate::args::{GlobalArgs, ServeArgs};
@@ -37,10 +38,13 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result<Exit, Box<Cl
         let mut signals = Signals::new()?;
         let data_dir = config.node.data_dir.clone();
         let driver = driver()?;
+        notify(&[NotifyState::Status(
+            "opening the data, replaying the log or joining the cluster",
+        )]);
         let started = tokio::select! {
             started = Node::start(config, driver, Some(compiler())) => started,
             // Replaying the log can take long. The next start replays the rest.
-            _ = signals.next() => {
+            () = signals.next_stop() => {
                 tracing::info!("stopping before the node has started");
                 return Ok(Exit::OK);
             }
@@ -53,14 +57,24 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result<Exit, Box<Cl
                 None => error,
             }
         })?;
+        // Not only when there is a leader: systemctl must return, so that the next node can be started.
+        notify(&[NotifyState::Ready, NotifyState::Status("started")]);
         tokio::select! {
-            _ = signals.next() => tracing::info!("stopping"),
+            () = signals.next_stop() => tracing::info!("stopping"),
             _ = node.failed() => {}
         }
+        notify(&[NotifyState::Stopping]);
         let stopped = node.shutdown().await;
         stopped.map_err(|fault| node_error(&fault, Some(&data_dir)))?;
         Ok(Exit::OK)
     })
+}
+
+/// Tells systemd the state of the node, if systemd has started it.
+fn notify(states: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(states) {
+        tracing::warn!(%error, "cannot notify systemd");
+    }
 }
 
 /// Reads the configuration, and starts the log of this process.
@@ -77,8 +91,7 @@ fn start_log(log: &config::Log, options: &GlobalArgs) -> Result<(), Box<CliError
         1 => "debug",
         _ => "trace",
     };
-    let filter = EnvFilter::try_new(crate::compat::log_filter(filter))
-        .map_err(|error| CliError::input(format!("log.filter is {filter:?}: {error}")))?;
+    let filter = parse_log_filter(filter)?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(options.is_colored())
@@ -89,6 +102,14 @@ fn start_log(log: &config::Log, options: &GlobalArgs) -> Result<(), Box<CliError
         LogFormat::Json => builder.json().try_init(),
     };
     Ok(())
+}
+
+pub(crate) fn parse_log_filter(filter: &str) -> Result<EnvFilter, Box<CliError>> {
+    // These parts of openraft log errors at each ordinary stop. The node logs their real errors itself.
+    let quiet = "openraft::raft=off,openraft::core=off,openraft::storage::callback=off,";
+    let quiet = if filter.split(',').any(|part| part == "openraft=error") { quiet } else { "" };
+    EnvFilter::try_new(format!("{quiet}{}", crate::compat::log_filter(filter)))
+        .map_err(|error| CliError::input(format!("log.filter is {filter:?}: {error}")))
 }
 
 /// Runs `nodes` to its end, in a runtime whose threads can also run queries.

@@ -13,6 +13,7 @@ async function usePages(page) {
 
   await page.goto(address);
   await row("leader").waitFor();
+  await page.getByText("The cluster is healthy").waitFor();
   assert.equal(await row("no problem").count(), 3);
 
   await open("Call");

@@ -1,0 +1,32 @@
+//! Tells the binary its commit and its compiler.
+
+use std::env;
+use std::path::Path;
+use std::process::Command;
+
+/// Sets `QUORATE_COMMIT` and `QUORATE_RUSTC`. Sources without git can set the first one themselves.
+pub(crate) fn export(root: &Path) {
+    let git = |arguments: &[&str]| {
+        // Another repository may contain these sources.
+        root.join(".git")
+            .exists()
+            .then(|| output(Command::new("git").arg("-C").arg(root).args(arguments)))?
+    };
+    println!("cargo::rerun-if-env-changed=QUORATE_COMMIT");
+    // This file grows with each commit and checkout.
+    let log = git(&["rev-parse", "--git-path", "logs/HEAD"]).map(|path| root.join(path));
+    if let Some(log) = log.filter(|log| log.exists()) {
+        println!("cargo::rerun-if-changed={}", log.display());
+    }
+    let commit =
+        env::var("QUORATE_COMMIT").ok().or_else(|| git(&["rev-parse", "--short=7", "HEAD"]));
+    let rustc = env::var_os("RUSTC").and_then(|rustc| output(Command::new(rustc).arg("--version")));
+    let rustc = rustc.as_deref().and_then(|text| text.split(' ').nth(1));
+    println!("cargo::rustc-env=QUORATE_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
+    println!("cargo::rustc-env=QUORATE_RUSTC={}", rustc.unwrap_or("unknown"));
+}
+
+fn output(command: &mut Command) -> Option<String> {
+    let output = command.output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
