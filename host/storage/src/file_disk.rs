@@ -100,9 +100,7 @@ impl Disk for FileDisk {
         if is_new {
             self.sync_directory()?;
         }
-        let backend = FileBackend::new(file).map_err(io::Error::other);
-        let backend = named(name, backend)?;
-        Ok(Box::new(backend))
+        Ok(Box::new(FileBackend::new(file)))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::disk::{Disk, DiskFile};
 
@@ -308,25 +308,25 @@ impl Drop for MemoryDatabaseFile {
 }
 
 impl StorageBackend for MemoryDatabaseFile {
-    fn len(&self) -> io::Result<u64> {
-        self.0.bytes()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.bytes()?)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.0.read_at(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.read_at(offset, out)?)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
-        self.0.change(FileChange::Length(length))
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
+        Ok(self.0.change(FileChange::Length(length))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.0.make_durable()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.make_durable()?)
     }
 
-    fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), BackendError> {
         let bytes = bytes.to_vec();
-        self.0.change(FileChange::Write { offset, bytes })
+        Ok(self.0.change(FileChange::Write { offset, bytes })?)
     }
 }
 

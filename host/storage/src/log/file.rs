@@ -316,7 +316,7 @@ fn frames_in(
     let frames = transaction.open_table(FRAMES)?;
     let first = frames.range(..=range.start)?.next_back().transpose()?;
     let first = first.map_or(range.start, |(key, _)| key.value());
-    let older = frames.range(first..range.end)?.map(|item| {
+    let older = frames.range_owned(first..range.end)?.map(|item| {
         let (key, value) = item?;
         Frame::open(key.value(), value.value())
     });

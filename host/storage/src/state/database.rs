@@ -260,7 +260,7 @@ impl Writer<'_> {
 
     /// Returns the range from `key`, which does not exist, to the next key.
     fn empty_range_after(&self, key: &[u8]) -> Result<EmptyRange, StateFileError> {
-        let next = self.table.range::<&[u8]>(key..)?.next().transpose()?;
+        let next = self.table.range(key..)?.next().transpose()?;
         let before = next.map(|(key, _)| key.value().to_vec());
         Ok(EmptyRange { after: Some(key.to_vec()), before })
     }
@@ -369,7 +369,7 @@ impl StateFileView {
         order: Order,
     ) -> Result<StateFileRange, Fault> {
         let Source { table, database } = self.source()?;
-        let range = database.guarded("scan", || Ok(table.range::<&[u8]>((start, end))?))?;
+        let range = database.guarded("scan", || Ok(table.range_owned((start, end))?))?;
         Ok(StateFileRange { range: Guarded::new(range), order, database: Arc::clone(database) })
     }
 
@@ -385,10 +385,10 @@ impl StateFileView {
         }
         let Source { table, database } = self.source()?;
         let range = database.guarded("scan", || {
-            let mut before = table.range::<&[u8]>((Bound::Unbounded, Bound::Excluded(start)))?;
+            let mut before = table.range((Bound::Unbounded, Bound::Excluded(start)))?;
             let after = before.next_back().transpose()?.map(|(key, _)| key.value().to_vec());
             let before = match end {
-                Some(end) => table.range::<&[u8]>(end..)?.next().transpose()?,
+                Some(end) => table.range(end..)?.next().transpose()?,
                 None => None,
             };
             Ok(EmptyRange { after, before: before.map(|(key, _)| key.value().to_vec()) })
@@ -413,7 +413,7 @@ impl StateFileView {
     }
 }
 
-type RedbRange = redb::Range<'static, &'static [u8], &'static [u8]>;
+type RedbRange = redb::OwnedRange<&'static [u8], &'static [u8]>;
 
 pub(super) struct StateFileRange {
     range: Guarded<RedbRange>,
