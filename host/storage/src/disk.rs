@@ -85,6 +85,10 @@ pub trait DiskFile: fmt::Debug + Send + Sync {
     /// Returns the length in bytes.
     fn length(&self) -> io::Result<u64>;
 
+    /// Returns the bytes that the file takes up on the disk, but at most its length. redb grows a file by
+    /// setting its length, which leaves a hole without any blocks.
+    fn allocated_bytes(&self) -> io::Result<u64>;
+
     /// Returns when all appended bytes are durable.
     ///
     /// # Errors

@@ -5,7 +5,7 @@
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -168,6 +168,7 @@ impl Disk for FileDisk {
         self.sync_directory()
     }
 
+    #[cfg(target_os = "linux")]
     fn drop_cache(&self, name: &str) -> io::Result<()> {
         let file = named(name, File::open(self.file(name)?))?;
         let dropped = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
@@ -200,6 +201,11 @@ impl DiskFile for OpenFile {
 
     fn length(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
+    }
+
+    fn allocated_bytes(&self) -> io::Result<u64> {
+        let metadata = self.file.metadata()?;
+        Ok(metadata.len().min(metadata.blocks().saturating_mul(512)))
     }
 
     fn sync(&mut self) -> io::Result<()> {

@@ -53,3 +53,13 @@ fn names_cannot_leave_the_directory() {
         assert_eq!(error.kind(), io::ErrorKind::InvalidInput, "{name}");
     }
 }
+
+#[test]
+fn holes_of_a_file_are_not_allocated() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FileDisk::open(directory.path()).unwrap();
+    disk.open_database("d").unwrap().set_len(64 << 20).unwrap();
+    let file = disk.open("d").unwrap();
+    assert_eq!(file.length().unwrap(), 64 << 20);
+    assert!(file.allocated_bytes().unwrap() < 1 << 20);
+}

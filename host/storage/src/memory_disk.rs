@@ -5,8 +5,9 @@
 //! disk. Changes of the directory are durable at once, because
 //! [`FileDisk`](super::file_disk::FileDisk) syncs them too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redb::{BackendError, StorageBackend};
@@ -15,6 +16,8 @@ use super::disk::{Disk, DiskFile};
 
 /// A torn write keeps or loses whole sectors.
 const SECTOR_BYTES: u64 = 512;
+/// A hole in a file consists of whole blocks.
+const BLOCK_BYTES: u64 = 4096;
 
 /// Returns a number below its argument. A simulation draws the number from its seed.
 pub type Choose<'a> = &'a mut dyn FnMut(usize) -> usize;
@@ -49,6 +52,8 @@ struct FileContent {
     durable: Vec<u8>,
     current: Vec<u8>,
     unsynced: Vec<FileChange>,
+    /// Numbers of the blocks that a change of the length has added, and that were never written.
+    holes: BTreeSet<u64>,
     opened_as_database: bool,
 }
 
@@ -63,7 +68,7 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// Limits the length of all files together, in bytes. Further writes fail with `StorageFull`.
+    /// Limits the allocated bytes of all files together. Further writes fail with `StorageFull`.
     pub fn limit_bytes(&self, bytes_max: Option<u64>) {
         self.state().bytes_max = bytes_max;
     }
@@ -143,8 +148,7 @@ impl MemoryDiskState {
     }
 
     fn used_bytes(&self) -> u64 {
-        let lengths = self.files.values().map(|content| lock(content).current.len() as u64);
-        lengths.sum()
+        self.files.values().map(|content| lock(content).allocated_bytes()).sum()
     }
 
     /// Counts a change. Fails if this is the change that an armed fault strikes.
@@ -176,7 +180,40 @@ impl MemoryDiskState {
     }
 }
 
+/// Returns the numbers of the blocks that a write touches.
+fn blocks(offset: u64, bytes: &[u8]) -> Range<u64> {
+    offset / BLOCK_BYTES..(offset + bytes.len() as u64).div_ceil(BLOCK_BYTES)
+}
+
 impl FileContent {
+    fn allocated_bytes(&self) -> u64 {
+        (self.current.len() as u64).saturating_sub(self.holes.len() as u64 * BLOCK_BYTES)
+    }
+
+    /// Returns the disk space that a change needs. A longer length needs none.
+    fn growth(&self, change: &FileChange) -> u64 {
+        let FileChange::Write { offset, bytes } = change else { return 0 };
+        let filled = self.holes.range(blocks(*offset, bytes)).count() as u64 * BLOCK_BYTES;
+        filled + (offset + bytes.len() as u64).saturating_sub(self.current.len() as u64)
+    }
+
+    fn change(&mut self, change: FileChange) {
+        match &change {
+            FileChange::Length(length) => {
+                let end = length / BLOCK_BYTES;
+                self.holes.split_off(&end);
+                self.holes.extend((self.current.len() as u64).div_ceil(BLOCK_BYTES)..end);
+            }
+            FileChange::Write { offset, bytes } => {
+                for block in blocks(*offset, bytes) {
+                    self.holes.remove(&block);
+                }
+            }
+        }
+        change.apply(&mut self.current);
+        self.unsynced.push(change);
+    }
+
     fn sync(&mut self) {
         for change in self.unsynced.drain(..) {
             change.apply(&mut self.durable);
@@ -192,6 +229,7 @@ impl FileContent {
             }
         }
         self.current.clone_from(&self.durable);
+        self.holes.split_off(&(self.current.len() as u64 / BLOCK_BYTES));
         self.opened_as_database = false;
     }
 }
@@ -252,15 +290,9 @@ impl MemoryFile {
     fn change(&self, change: FileChange) -> io::Result<()> {
         let mut state = self.powered()?;
         state.strike(false)?;
-        let end = match &change {
-            FileChange::Length(length) => *length,
-            FileChange::Write { offset, bytes } => offset + bytes.len() as u64,
-        };
-        let length = lock(&self.content).current.len() as u64;
-        state.check_space(end.saturating_sub(length))?;
-        let mut content = lock(&self.content);
-        change.apply(&mut content.current);
-        content.unsynced.push(change);
+        let growth = lock(&self.content).growth(&change);
+        state.check_space(growth)?;
+        lock(&self.content).change(change);
         Ok(())
     }
 
@@ -343,6 +375,11 @@ impl DiskFile for MemoryFile {
 
     fn length(&self) -> io::Result<u64> {
         self.bytes()
+    }
+
+    fn allocated_bytes(&self) -> io::Result<u64> {
+        let _state = self.powered()?;
+        Ok(lock(&self.content).allocated_bytes())
     }
 
     fn sync(&mut self) -> io::Result<()> {

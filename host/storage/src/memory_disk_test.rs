@@ -87,3 +87,16 @@ fn a_database_file_is_open_once() {
     assert!(disk.open_database("d").is_err(), "a dead handle releases nothing");
     drop(third);
 }
+
+#[test]
+fn a_hole_takes_space_only_when_it_is_written() {
+    let disk = MemoryDisk::new();
+    disk.limit_bytes(Some(BLOCK_BYTES));
+    let backend = disk.open_database("d").unwrap();
+    backend.set_len(10 * BLOCK_BYTES).unwrap();
+    assert_eq!(disk.free_bytes().unwrap(), BLOCK_BYTES);
+    backend.write(BLOCK_BYTES, b"a").unwrap();
+    backend.write(BLOCK_BYTES + 1, b"b").unwrap();
+    assert_eq!(disk.open("d").unwrap().allocated_bytes().unwrap(), BLOCK_BYTES);
+    assert!(backend.write(0, b"c").is_err());
+}

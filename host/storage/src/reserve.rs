@@ -43,7 +43,7 @@ pub struct Needs {
     /// Bytes that were accepted and are not written yet. In whole pages they may take twice the
     /// space.
     pub unwritten: u64,
-    /// Bytes of a file that can be overwritten without growing the file.
+    /// Bytes of a file that can be overwritten without more disk space.
     pub reusable: u64,
 }
 

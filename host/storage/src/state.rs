@@ -233,13 +233,13 @@ impl StateStore {
         inner.memtable_bytes + inner.immutable_memtable_bytes
     }
 
-    /// Returns how much the next flushes can write before the file grows. A low estimate, in bytes.
+    /// Returns how much the next flushes can write without more disk space. A low estimate, in bytes.
     ///
     /// # Errors
     /// If the file cannot be opened.
     pub fn reusable_bytes(&self) -> std::io::Result<u64> {
-        let length = self.shared.disk.open(FILE)?.length()?;
-        Ok(length.saturating_sub(self.shared.base().contents.file_bytes_bound()))
+        let allocated = self.shared.disk.open(FILE)?.allocated_bytes()?;
+        Ok(allocated.saturating_sub(self.shared.base().contents.file_bytes_bound()))
     }
 
     /// Returns true if the memtables have reached [`Options::unflushed_bytes_max`].

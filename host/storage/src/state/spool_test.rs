@@ -67,7 +67,7 @@ fn spool_without_space_is_not_retried_at_once() {
         let large = "x".repeat(5 << 20);
         store.commit(at(1), put(&[("a", &large), ("b", &large)]), None);
         let snapshot = store.build_snapshot().await.unwrap().unwrap();
-        let used = disk.contents("state.redb").unwrap().len() as u64;
+        let used = disk.open("state.redb").unwrap().allocated_bytes().unwrap();
         let kept = store.shared.options.spool_free_bytes_min;
         disk.limit_bytes(Some(used + kept + 1));
         let no_room = |refused: SnapshotError| match refused {

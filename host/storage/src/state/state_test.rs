@@ -473,3 +473,24 @@ fn panic_of_the_flush_thread_fails_the_store() {
         assert!(fault.message.contains("panicked"), "{fault}");
     });
 }
+
+/// redb doubles the length of its file, and the new half has no space on the disk.
+#[test]
+fn holes_in_the_file_are_not_reusable() {
+    simulate(async {
+        let disk = MemoryDisk::new();
+        let store = open(&disk).unwrap();
+        let value = "x".repeat(70_000);
+        let mut most_holes = 0;
+        for index in 1..=80 {
+            store.commit(at(index), put(&[(&index.to_string(), &value)]), None);
+            store.flush_memtable().await.unwrap();
+            let file = disk.open(FILE).unwrap();
+            let allocated = file.allocated_bytes().unwrap();
+            most_holes = most_holes.max(file.length().unwrap() - allocated);
+            assert!(store.reusable_bytes().unwrap() + index * 70_000 <= allocated, "{index}");
+            assert!(store.reusable_bytes().unwrap() < 1 << 20, "nothing was deleted: {index}");
+        }
+        assert!(most_holes > 2 << 20, "{most_holes}");
+    });
+}
