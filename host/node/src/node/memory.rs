@@ -39,18 +39,31 @@ pub(super) fn for_compiler(configured: Option<Size>) -> u64 {
     configured.map_or_else(available, Size::get).max(MEMORY_MIN) / 2
 }
 
-/// Returns the memory of this server, or the lowest limit of the control groups (version 2) of this
-/// process.
 fn available() -> u64 {
-    let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
-    let own = read(Path::new("/proc/self/cgroup"));
-    let own = own.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    let groups = Path::new(own).ancestors();
-    let limits = groups.filter_map(|group| {
-        let limit = Path::new("/sys/fs/cgroup").join(group).join("memory.max");
-        read(&limit).trim().parse().ok()
-    });
-    limits.chain(total(&read(Path::new("/proc/meminfo")))).min().unwrap_or(MEMORY_MAX)
+    available_in(Path::new("/"))
+}
+
+/// Returns the memory of the host, or the lowest limit of the control groups of this process. `root` has the
+/// directories `proc` and `sys`.
+fn available_in(root: &Path) -> u64 {
+    let read = |path: &Path| fs::read_to_string(root.join(path)).unwrap_or_default();
+    let mut limits: Vec<u64> = total(&read(Path::new("proc/meminfo"))).into_iter().collect();
+    for line in read(Path::new("proc/self/cgroup")).lines() {
+        let [_, controllers, own] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
+        let (mount, files): (_, &[_]) = if controllers.is_empty() {
+            ("sys/fs/cgroup", &["memory.max", "memory.high"])
+        } else if controllers.split(',').any(|controller| controller == "memory") {
+            ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+        } else {
+            continue;
+        };
+        // A container may see its own group as the root of the mount, which is the last ancestor.
+        for group in Path::new(own.trim_start_matches('/')).ancestors() {
+            let limit = |file| read(&Path::new(mount).join(group).join(file)).trim().parse::<u64>();
+            limits.extend(files.iter().filter_map(|file| limit(file).ok()));
+        }
+    }
+    limits.into_iter().min().unwrap_or(MEMORY_MAX)
 }
 
 fn total(meminfo: &str) -> Option<u64> {
@@ -70,6 +83,28 @@ mod tests {
         assert_eq!(cache(Size::mib(512)), 128 << 20);
         assert_eq!(cache(Size::mib(1)), 64 << 20);
         assert_eq!(total("MemTotal:       24576 kB\nMemFree: 1 kB\n"), Some(24 << 20));
+    }
+
+    #[test]
+    fn lowest_limit_of_both_versions_of_control_groups_counts() {
+        for (groups, file, limit, expected) in [
+            ("0::/a/b", "a/memory.max", "1000\n", 1000),
+            ("0::/a/b", "a/b/memory.high", "2000\n", 2000),
+            ("0::/a/b", "a/b/memory.max", "max\n", 8192),
+            ("4:cpu:/x\n3:memory:/a\n0::/", "memory/a/memory.limit_in_bytes", "3000\n", 3000),
+            ("3:cpu,memory:/docker/id", "memory/memory.limit_in_bytes", "4000\n", 4000),
+            ("3:memory:/", "memory/memory.limit_in_bytes", "9223372036854771712\n", 8192),
+        ] {
+            let root = tempfile::tempdir().expect("a directory can be created");
+            let file = format!("sys/fs/cgroup/{file}");
+            let files = [("proc/meminfo", "MemTotal: 8 kB"), ("proc/self/cgroup", groups)];
+            for (file, text) in files.into_iter().chain([(file.as_str(), limit)]) {
+                let file = root.path().join(file);
+                fs::create_dir_all(file.parent().expect("a directory")).expect("it is created");
+                fs::write(file, text).expect("it is written");
+            }
+            assert_eq!(available_in(root.path()), expected, "{groups} {file}");
+        }
     }
 
     #[test]
