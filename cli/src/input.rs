@@ -1,7 +1,7 @@
 //! Files and standard input that the command line names.
 
 use std::fs::File;
-use std::io::{self, Read as _};
+use std::io::{self, Read};
 use std::path::Path;
 
 use quorate_node::config::Size;
@@ -11,11 +11,7 @@ use crate::error::CliError;
 /// Reads a file of at most `bytes_max` bytes, or standard input if `path` is `-`.
 pub(crate) fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Box<CliError>> {
     let mut bytes = Vec::new();
-    let read = if path == Path::new("-") {
-        io::stdin().take(bytes_max + 1).read_to_end(&mut bytes)
-    } else {
-        File::open(path).and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes))
-    };
+    let read = open(path).and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes));
     let name = name(path);
     read.map_err(|error| CliError::input(format!("cannot read {name}: {error}")))?;
     if bytes.len() as u64 > bytes_max {
@@ -25,10 +21,21 @@ pub(crate) fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Box<CliE
     Ok(bytes)
 }
 
-/// Reads like [`read_file`]. Refuses bytes that are not UTF-8.
+/// Reads like [`read_file`], a text as any editor saves it. Refuses bytes that are not UTF-8.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, Box<CliError>> {
-    String::from_utf8(read_file(path, bytes_max)?)
-        .map_err(|_| CliError::input(format!("{} is not UTF-8", name(path))))
+    decode(path, &read_file(path, bytes_max)?)
+}
+
+/// Decodes the bytes of the text file at `path`.
+pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<String, Box<CliError>> {
+    quorate_protocol::text::decode(bytes).map_err(|problem| {
+        CliError::input(format!("{} is {problem}", name(path))).hint("save the file as UTF-8")
+    })
+}
+
+/// Opens a file, or standard input if `path` is `-`. The file may be a pipe.
+pub(crate) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
+    if path == Path::new("-") { Ok(Box::new(io::stdin())) } else { Ok(Box::new(File::open(path)?)) }
 }
 
 /// Names a file in error messages.

@@ -21,6 +21,8 @@ mod error;
 mod frame;
 mod ids;
 pub mod limits;
+#[doc(hidden)]
+pub mod text;
 pub mod v1;
 pub mod v2;
 mod wire;

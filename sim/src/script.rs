@@ -69,7 +69,8 @@ pub struct ScriptReport {
 /// Paths in the script are relative to `folder`.
 ///
 /// # Errors
-/// Stops at the first step that is invalid or has an unexpected result.
+/// Stops at the first step that is invalid or has an unexpected result. A script without steps is an
+/// error, too.
 pub fn run(
     machine: &mut SimMachine,
     script: &str,
@@ -79,7 +80,7 @@ pub fn run(
     let calls_before = machine.calls();
     let mut runner = Runner { machine, folder: folder.to_owned(), sessions: BTreeMap::new() };
     let mut report = ScriptReport::default();
-    for (line, text) in (1..).zip(script.lines()) {
+    for (line, text) in (1..).zip(quorate_protocol::text::normalize(script).lines()) {
         let text = text.trim();
         if text.is_empty() || text.starts_with('#') {
             continue;
@@ -104,6 +105,10 @@ pub fn run(
             outcome,
             fuel: runner.machine.fuel().total - fuel_before,
         });
+    }
+    if report.steps == 0 {
+        let got = "the script has no steps, so it tests nothing".to_owned();
+        return Err(Box::new(ScriptError { line: 1, step: String::new(), expected: None, got }));
     }
     report.calls = runner.machine.calls() - calls_before;
     Ok(report)

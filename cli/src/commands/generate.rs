@@ -65,7 +65,7 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result<Exi
         }
     };
     let client = schema.client(args.language.into());
-    let Some(out) = &args.out else {
+    let Some(out) = args.out.as_ref().filter(|out| args.check || out.as_os_str() != "-") else {
         print(&client)?;
         return Ok(Exit::OK);
     };
@@ -73,7 +73,7 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result<Exi
     if !args.check {
         fs::write(out, &client)
             .map_err(|error| CliError::host(format!("cannot write {file}: {error}")))?;
-    } else if fs::read_to_string(out).ok().as_ref() != Some(&client) {
+    } else if crate::input::read_text(out, 4 * client.len() as u64).ok().as_ref() != Some(&client) {
         let text = format!("{file} is not the client of {} {}", schema.name, schema.version);
         return Err(CliError::new(Exit::REFUSED, Slug::ClientOutdated, text)
             .hint("run the command again without --check"));

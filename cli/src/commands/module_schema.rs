@@ -24,13 +24,16 @@ const SCHEMA_KIND: u8 = 7;
 
 pub(crate) fn run(args: &ModuleSchemaArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
     let file = &args.file;
+    if args.from.is_some() && file == Path::new("-") {
+        return Err(CliError::input("--from changes the module, so it must be a file"));
+    }
     let mut code = read_module(file)?;
     if let Some(source) = &args.from {
         let source_bytes = read_file(source, SCHEMA_BYTES_MAX)?;
         let schema = if source_bytes.starts_with(b"\0asm") {
             ask_module(source, &source_bytes)?
         } else {
-            source_bytes
+            crate::input::decode(source, &source_bytes)?.into_bytes()
         };
         code = append(file, &code, &schema)?;
         write_atomically(file, &code)?;

@@ -10,7 +10,10 @@ use quorate_zmtp::{
 };
 
 use super::{NodeConnection, Transport, connection::ZmtpConnection};
-use crate::{KeyFileError, TransportError, protocol::limits::FRAME_BYTES_MAX};
+use crate::{
+    KeyFileError, TransportError,
+    protocol::{limits::FRAME_BYTES_MAX, text},
+};
 
 /// ZeroMQ over TCP, encrypted with CURVE.
 ///
@@ -56,8 +59,11 @@ fn read_key<K: std::str::FromStr<Err = KeyError>>(
     name: &str,
 ) -> Result<K, KeyFileError> {
     let path = folder.join(name);
-    match fs::read_to_string(&path) {
-        Ok(text) => match text.lines().next().unwrap_or_default().trim().parse() {
+    let text = fs::read(&path).and_then(|bytes| {
+        text::decode(&bytes).map_err(|problem| io::Error::new(io::ErrorKind::InvalidData, problem))
+    });
+    match text {
+        Ok(text) => match text.trim_start().lines().next().unwrap_or_default().trim().parse() {
             Ok(key) => Ok(key),
             Err(error) => Err(KeyFileError { path, source: Arc::new(error) }),
         },

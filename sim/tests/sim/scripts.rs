@@ -127,3 +127,10 @@ fn unexpected_result_is_reported_with_its_line() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn script_is_read_as_editors_save_it_and_needs_a_step() {
+    let script = "\u{feff}# A comment.\r{\"session\":{\"name\":\"a\"}} \r";
+    assert_eq!(run("counter", script).unwrap().0.steps, 1);
+    assert!(run("counter", "# A comment.\n").unwrap_err().contains("the script has no steps"));
+}

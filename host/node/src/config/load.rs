@@ -203,7 +203,8 @@ fn read(path: &Path) -> Result<String, Error> {
         Problem { message, place: None, hint: Some(hint.to_owned()) }.into()
     };
     let mut bytes = Vec::new();
-    File::open(path)
+    let is_standard_input = path == Path::new("-");
+    File::open(if is_standard_input { Path::new("/dev/stdin") } else { path })
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
         .map_err(|error| {
             let hint = "`quorate config default` prints a file to start from";
@@ -213,10 +214,10 @@ fn read(path: &Path) -> Result<String, Error> {
         let message = format!("{shown} is longer than {} KiB", FILE_BYTES_MAX >> 10);
         return Err(fail(message, "this does not look like a configuration file"));
     }
-    String::from_utf8(bytes).map_err(|error| {
-        let at = error.utf8_error().valid_up_to();
-        let line = error.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count() + 1;
-        fail(format!("{shown}:{line}: not UTF-8"), "save the file as UTF-8")
+    quorate_protocol::text::decode(&bytes).map_err(|problem| {
+        let valid = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        let line = valid.matches('\n').count() + 1;
+        fail(format!("{shown}:{line}: {problem}"), "save the file as UTF-8")
     })
 }
 

@@ -31,7 +31,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     async fn from_request(request: Request, state: &S) -> Result<Self, HttpError> {
         let body = Bytes::from_request(request, state).await;
         let body = body.map_err(|error| HttpError::invalid(error.body_text()))?;
-        let json: &[u8] = if body.is_empty() { b"{}" } else { &body };
+        let body = quorate_protocol::text::without_byte_order_mark(&body);
+        let json: &[u8] = if body.is_empty() { b"{}" } else { body };
         serde_json::from_slice(json).map(Self).map_err(HttpError::invalid)
     }
 }

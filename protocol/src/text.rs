@@ -1,0 +1,48 @@
+//! Text as editors save it. All readers of text files in Quorate use this module.
+
+/// Removes the byte order mark of UTF-8 from the start of `bytes`.
+pub fn without_byte_order_mark(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
+}
+
+/// Removes byte order marks from the start of lines, and turns CRLF and CR into LF. Files that were joined
+/// with `cat` have several marks.
+pub fn normalize(text: &str) -> String {
+    let text = text.trim_start_matches('\u{feff}');
+    text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n")
+}
+
+/// Decodes the content of a text file, and applies [`normalize`].
+///
+/// # Errors
+/// Returns what the bytes are instead of UTF-8, such as `UTF-16, not UTF-8`.
+pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
+    match (bytes, str::from_utf8(bytes)) {
+        // Windows PowerShell writes this. Without a mark, ASCII in UTF-16 is also valid UTF-8.
+        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, _, 0, ..] | [0, _, 0, _, ..], _) => {
+            Err("UTF-16, not UTF-8")
+        }
+        (_, Ok(text)) => Ok(normalize(text)),
+        (_, Err(_)) => Err("not UTF-8"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_of_all_editors_give_the_same_text() {
+        for saved in ["a\n\nb\n", "a\r\n\r\nb\r\n", "a\r\rb\r", "\u{feff}a\r\n\n\u{feff}b\n"] {
+            assert_eq!(decode(saved.as_bytes()).as_deref(), Ok("a\n\nb\n"), "{saved:?}");
+        }
+    }
+
+    #[test]
+    fn other_encodings_are_named() {
+        for utf_16 in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"a\0b\0", b"\0a\0b"] {
+            assert_eq!(decode(utf_16), Err("UTF-16, not UTF-8"));
+        }
+        assert_eq!(decode(b"caf\xe9"), Err("not UTF-8"));
+    }
+}
