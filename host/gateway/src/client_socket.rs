@@ -4,6 +4,10 @@ use std::fmt;
 
 use bytes::Bytes;
 
+use quorate_core::query;
+use quorate_core::records::RESERVED_CAPABILITIES;
+use quorate_core::state::{Fault, StateView};
+use quorate_protocol::SessionId;
 use quorate_runtime::metrics::Metrics;
 use quorate_storage::BoxFuture;
 
@@ -32,6 +36,40 @@ impl Caller {
     /// Returns the caller for a node of the cluster, which may act for any client.
     pub fn node() -> Self {
         Self { name: Self::NODE.to_owned(), may_command: true, may_query: true }
+    }
+
+    /// Checks that the client may create or continue a session with these capabilities. Modules give work to
+    /// sessions with capabilities, so these need the right to send commands. Without capabilities and
+    /// commands, a session only carries queries.
+    ///
+    /// # Errors
+    /// The reason, for the client.
+    pub fn check_session<'a>(
+        &self,
+        mut capabilities: impl Iterator<Item = &'a str>,
+    ) -> Result<(), String> {
+        match capabilities.find(|name| !name.starts_with(RESERVED_CAPABILITIES)) {
+            Some(capability) if !self.may_command => Err(format!(
+                "{} may not send commands, and so cannot have a session with the capability \
+                 {capability:?}",
+                self.name
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies [`Caller::check_session`] to an existing session. The rights of its client may have changed.
+    ///
+    /// # Errors
+    /// The outer error if the data cannot be read.
+    pub fn check_existing_session(
+        &self,
+        state: &dyn StateView,
+        session: SessionId,
+    ) -> Result<Result<(), String>, Fault> {
+        Ok(query::session(state, session)?.map_or(Ok(()), |(profile, _)| {
+            self.check_session(profile.capabilities.keys().map(String::as_str))
+        }))
     }
 
     pub(super) fn is_node(&self) -> bool {

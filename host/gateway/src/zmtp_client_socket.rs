@@ -1,5 +1,6 @@
 //! Connects the gateway to the ZeroMQ listener.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use quorate_zmtp::curve::PublicKey;
 use quorate_zmtp::{ConnectionEvent, ConnectionRefusal, RoutingId, ZmtpServer};
 use tokio::sync::mpsc;
 
+use super::channels::{self, CHANNELS_MAX, CarrierAction, Carriers, ChannelFrame};
 use super::client_socket::{Caller, ClientSocket, ClientSocketEvent, ConnectionId};
 
 #[derive(Debug, Clone)]
@@ -26,13 +28,21 @@ impl ZmtpClientSocket {
 
 impl ClientSocket for ZmtpClientSocket {
     fn send(&self, id: ConnectionId, frame: Bytes) {
+        if let Some((carrier, channel)) = channels::locate(id) {
+            return self.send(carrier, ChannelFrame::Data(channel, &frame).encode().into());
+        }
         if let Err(error) = self.server.send(routing_id(id), frame) {
             tracing::debug!(%id, %error, "a frame was not queued");
         }
     }
 
     fn close(&self, id: ConnectionId) {
-        self.server.close(routing_id(id));
+        match channels::locate(id) {
+            Some((carrier, channel)) => {
+                self.send(carrier, ChannelFrame::Close(channel).encode().into());
+            }
+            None => self.server.close(routing_id(id)),
+        }
     }
 
     fn measure(&self, metrics: &Metrics) {
@@ -84,29 +94,61 @@ fn routing_id(id: ConnectionId) -> RoutingId {
 
 /// Forwards events of the listener to the gateway, until one of them ends. `caller_with` finds the
 /// client to which a key belongs.
+///
+/// A connection keeps the name and rights that it began with, so it is closed when they change. Its key
+/// stays accepted: libzmq never connects again after a refusal.
 pub async fn forward(
+    server: ZmtpServer,
     mut events: mpsc::Receiver<ConnectionEvent>,
     gateway: mpsc::Sender<ClientSocketEvent>,
     caller_with: impl Fn(&PublicKey) -> Option<Caller> + Send,
 ) {
     // The key was removed a moment ago, so the listener closes the connection.
     let unknown = || Caller { name: String::new(), may_command: false, may_query: false };
-    while let Some(event) = events.recv().await {
+    let mut security = server.security();
+    let mut callers = BTreeMap::<u64, (PublicKey, Caller)>::new();
+    let (mut carriers, mut for_gateway) = (Carriers::default(), Vec::new());
+    loop {
+        let event = tokio::select! {
+            event = events.recv() => event,
+            Ok(()) = security.changed() => {
+                for (id, (key, caller)) in &callers {
+                    if caller_with(key).is_some_and(|now| now != *caller) {
+                        server.close(RoutingId::from_number(*id));
+                    }
+                }
+                continue;
+            }
+        };
         let event = match event {
-            ConnectionEvent::Connected { id, remote, key, .. } => ClientSocketEvent::Connected {
-                id: ConnectionId(id.get()),
-                remote: remote.to_string(),
-                caller: key.map(|key| caller_with(&key).unwrap_or_else(unknown)),
-            },
-            ConnectionEvent::Message { id, payload } => {
+            None => return,
+            Some(ConnectionEvent::Connected { id, remote, key, .. }) => {
+                let caller = key.map(|key| caller_with(&key).unwrap_or_else(unknown));
+                callers.extend(key.zip(caller.clone()).map(|known| (id.get(), known)));
+                let id = ConnectionId(id.get());
+                ClientSocketEvent::Connected { id, remote: remote.to_string(), caller }
+            }
+            Some(ConnectionEvent::Message { id, payload }) => {
                 ClientSocketEvent::Message { id: ConnectionId(id.get()), frame: payload }
             }
-            ConnectionEvent::Disconnected { id, .. } => {
+            Some(ConnectionEvent::Disconnected { id, .. }) => {
+                callers.remove(&id.get());
                 ClientSocketEvent::Disconnected { id: ConnectionId(id.get()) }
             }
         };
-        if gateway.send(event).await.is_err() {
-            return;
+        match carriers.handle(event, &mut for_gateway) {
+            Some(CarrierAction::Accept(id)) => {
+                server.multiply_queue(routing_id(id), CHANNELS_MAX);
+                // Fails if the connection has ended.
+                let _ = server.send(routing_id(id), Bytes::from_static(channels::ACCEPTED));
+            }
+            Some(CarrierAction::Close(id)) => server.close(routing_id(id)),
+            None => {}
+        }
+        for event in for_gateway.drain(..) {
+            if gateway.send(event).await.is_err() {
+                return;
+            }
         }
     }
 }

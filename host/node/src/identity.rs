@@ -28,13 +28,13 @@ pub const CERTIFICATE: &str = "tls.crt";
 pub const KEY: &str = "tls.key";
 /// CURVE secret keys. On a node, these are the keys of the cluster.
 pub const CURVE_KEYS: &str = "curve.key";
+/// The secret key of a client as a token for the HTTP API.
+pub const TOKEN: &str = "token";
 /// Clients that may connect.
 pub const CLIENTS: &str = "clients";
 
 /// Longest file that is read, in bytes.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
-/// Time in which the client port notices that a key was removed.
-const DISCONNECT_TIME: Duration = Duration::from_secs(1);
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// Time between the first warning and the end of the certificate.
 const WARNING_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -56,7 +56,11 @@ const MAKE_AGAIN: &str = "make it again with `quorate identity`, or copy it agai
 pub struct NodeIdentity {
     pub tls: watch::Receiver<Tls>,
     pub curve: watch::Receiver<Arc<CurveAccess>>,
+    /// The error of the last reading, for each group of files.
+    pub(crate) errors: Vec<LastError>,
 }
+
+type LastError = watch::Receiver<Option<IdentityError>>;
 
 /// The keys for encrypted client connections.
 #[derive(Debug)]
@@ -80,9 +84,11 @@ impl CurveAccess {
         self.clients.get(key).cloned().or_else(|| is_node().then(Caller::node))
     }
 
-    /// Returns the client with a secret key. Clients of the HTTP API send theirs as a token.
+    /// Returns the client with a secret key. Clients of the HTTP API send theirs as a token, in Z85 or as
+    /// [`bearer_token`] writes it.
     fn caller_with_secret(&self, secret: &str) -> Option<Caller> {
-        let secret: SecretKey = secret.parse().ok()?;
+        let bytes = || crate::text::unhex(secret)?.try_into().ok();
+        let secret = secret.parse().ok().or_else(|| bytes().map(SecretKey::from_bytes))?;
         self.clients.get(&secret.public_key()).cloned()
     }
 }
@@ -101,10 +107,29 @@ impl NodeIdentity {
         let (folder, clock) = (folder.to_path_buf(), driver.clone());
         let curve_folder = folder.clone();
         let read_tls = move || TlsFiles::read(&folder);
-        let tls = follow(driver, read_tls, move |files| files.parse_for(node, &clock)).await?;
+        let parse_tls = move |files: &TlsFiles| files.parse_for(Some(node), clock.wall_us());
+        let (tls, tls_error) = follow(driver, read_tls, parse_tls).await?;
         let read_curve = move || CurveFiles::read(&curve_folder);
-        let curve = follow(driver, read_curve, |files| files.parse().map(Arc::new)).await?;
-        Ok(Self { tls, curve })
+        let (curve, curve_error) =
+            follow(driver, read_curve, |files| files.parse().map(Arc::new)).await?;
+        Ok(Self { tls, curve, errors: vec![tls_error, curve_error] })
+    }
+
+    /// Returns a hash of the names, keys and rights of the clients in use. Comments and the order of the
+    /// lines do not count.
+    pub fn clients_hash(&self) -> String {
+        let mut hasher = blake3::Hasher::new();
+        for (key, Caller { name, may_command, may_query }) in &self.curve.borrow().clients {
+            hasher.update(format!("{name} {key} {may_command} {may_query}\n").as_bytes());
+        }
+        hasher.finalize().to_hex()[..16].to_owned()
+    }
+
+    /// Returns a message if the files on disk cannot be used. The node runs with the old ones, but would
+    /// not start again.
+    pub fn problem(&self) -> Option<String> {
+        let error = self.errors.iter().find_map(|error| error.borrow().clone())?;
+        Some(format!("the node would not start again: {error}"))
     }
 
     /// Finds the clients of the HTTP API by their tokens. With `accepts_plain`, clients need none.
@@ -116,7 +141,7 @@ impl NodeIdentity {
                 caller.map(Some).ok_or("no client has this key")
             }
             None if accepts_plain => Ok(None),
-            None => Err("send the header `Authorization: Bearer KEY`, with the client's curve.key"),
+            None => Err("send the header `Authorization: Bearer KEY`, with the client's token"),
         })
     }
 
@@ -127,31 +152,16 @@ impl NodeIdentity {
         driver: &Driver,
     ) -> watch::Receiver<Arc<ServerSecurity>> {
         let mut curve = self.curve.clone();
-        let mut current = Arc::clone(&curve.borrow_and_update());
-        let (sender, receiver) = watch::channel(Arc::new(current.security(accepts_plain)));
-        let clock = driver.clone();
+        let security = curve.borrow_and_update().security(accepts_plain);
+        let (sender, receiver) = watch::channel(Arc::new(security));
         driver.task(async move {
             loop {
                 tokio::select! {
                     changed = curve.changed() => if changed.is_err() { return },
                     () = sender.closed() => return,
                 }
-                let next = Arc::clone(&curve.borrow_and_update());
-                let mut security = next.security(accepts_plain);
-                // A connection keeps the rights that it began with. So clients whose rights have
-                // changed must connect again.
-                let is_changed = |key: &PublicKey| {
-                    let old = current.clients.get(key);
-                    old.is_some() && old != next.clients.get(key)
-                };
-                if next.clients.keys().any(is_changed) {
-                    security.clients.retain(|key| !is_changed(key));
-                    sender.send_replace(Arc::new(security));
-                    clock.sleep(DISCONNECT_TIME).await;
-                    security = next.security(accepts_plain);
-                }
+                let security = curve.borrow_and_update().security(accepts_plain);
                 sender.send_replace(Arc::new(security));
-                current = next;
             }
         });
         receiver
@@ -163,7 +173,7 @@ async fn follow<F, T>(
     driver: &Driver,
     read: impl Fn() -> Result<F, IdentityError> + Clone + Send + 'static,
     parse: impl Fn(&F) -> Result<T, IdentityError> + Send + 'static,
-) -> Result<watch::Receiver<T>, IdentityError>
+) -> Result<(watch::Receiver<T>, LastError), IdentityError>
 where
     F: PartialEq + Send + 'static,
     T: Send + Sync + 'static,
@@ -171,8 +181,8 @@ where
     let mut files = driver.blocking(read.clone()).await?;
     let (sender, receiver) = watch::channel(parse(&files)?);
     let reloading = driver.clone();
+    let (last_error, error_receiver) = watch::channel(None);
     driver.task(async move {
-        let mut last_error = None;
         loop {
             tokio::select! {
                 () = reloading.sleep(RELOAD_INTERVAL) => {}
@@ -187,15 +197,25 @@ where
                 Ok(())
             });
             let error = reloaded.err();
-            if let Some(error) = error.as_ref().filter(|error| last_error.as_ref() != Some(*error))
+            if last_error.send_replace(error.clone()) != error
+                && let Some(error) = error
             {
                 let hint = error.hint;
                 tracing::error!(%error, hint, "the old identity stays in use");
             }
-            last_error = error;
         }
     });
-    Ok(receiver)
+    Ok((receiver, error_receiver))
+}
+
+/// Loads the identity of a node as its start does, at `now_us` microseconds since the Unix epoch. `node` is
+/// `None` if the id is not known yet.
+///
+/// # Errors
+/// Those of [`NodeIdentity::start`].
+pub fn check(folder: &Path, node: Option<NodeId>, now_us: u64) -> Result<(), IdentityError> {
+    TlsFiles::read(folder)?.parse_for(node, now_us)?;
+    CurveFiles::read(folder)?.parse().map(drop)
 }
 
 /// Reads the certificate, the key and the authorities of an operator or a node.
@@ -259,18 +279,33 @@ fn read(folder: &Path, name: &str, secrecy: Secrecy) -> Result<String, IdentityE
     };
     let open = File::open(&file).map_err(unreadable)?;
     let metadata = open.metadata().map_err(unreadable)?;
-    // Users in the group root are trusted like the owner.
-    let others = if metadata.gid() == 0 { 0o007 } else { 0o077 };
-    if secrecy == Secrecy::Secret && metadata.mode() & others != 0 {
+    if secrecy == Secrecy::Secret && !is_private(metadata.uid(), metadata.gid(), metadata.mode()) {
         let problem = format!("other users can read it (mode {:o})", metadata.mode() & 0o777);
-        return Err(fail(problem, "run `chmod 600` for this file"));
+        let hint = "run `chmod 600` for this file; if root owns it, its group may read it too \
+                    (Kubernetes: `defaultMode: 0440`)";
+        return Err(fail(problem, hint));
     }
-    let mut text = String::new();
-    open.take(FILE_BYTES_MAX + 1).read_to_string(&mut text).map_err(unreadable)?;
-    if text.len() as u64 > FILE_BYTES_MAX {
+    let mut bytes = Vec::new();
+    open.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(fail(format!("longer than {FILE_BYTES_MAX} bytes"), MAKE_AGAIN));
     }
-    Ok(text)
+    let text = quorate_protocol::text::decode(&bytes)
+        .map_err(|problem| fail(format!("the file is {problem}"), "save the file as UTF-8"))?;
+    // A PEM file that was pasted may be indented.
+    Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
+}
+
+/// Returns true if a file with a private key may have this owner and mode.
+fn is_private(user: u32, group: u32, mode: u32) -> bool {
+    let forbidden = match (user, group) {
+        // Users in the group root are trusted like the owner.
+        (_, 0) => 0o007,
+        // Root lets the group of the node read the file, as Kubernetes does with `fsGroup`.
+        (0, _) => 0o037,
+        _ => 0o077,
+    };
+    mode & forbidden == 0
 }
 
 impl TlsFiles {
@@ -298,19 +333,20 @@ impl TlsFiles {
     }
 
     /// Also checks that the other nodes accept the certificate.
-    fn parse_for(&self, node: NodeId, driver: &Driver) -> Result<Tls, IdentityError> {
+    fn parse_for(&self, node: Option<NodeId>, now_us: u64) -> Result<Tls, IdentityError> {
         let tls = self.parse()?;
         let fail = |problem, hint| {
             Err(IdentityError { file: self.folder.join(CERTIFICATE), problem, hint })
         };
         let names = tls.names();
         let is_named = |name: &str| names.iter().any(|own| own == name);
-        if !is_named(ANY_NODE) || !is_named(&node_name(node)) {
+        if !is_named(ANY_NODE) || node.is_some_and(|node| !is_named(&node_name(node))) {
             let names = names.join(", ");
-            let problem = format!("this is node {node}, but the certificate is for {names}");
+            let node = node.map_or_else(|| "a node".to_owned(), |node| format!("node {node}"));
+            let problem = format!("this is {node}, but the certificate is for {names}");
             return fail(problem, "copy the folder of this node again");
         }
-        let now = UnixTime::since_unix_epoch(Duration::from_micros(driver.wall_us()));
+        let now = UnixTime::since_unix_epoch(Duration::from_micros(now_us));
         let Err(error) = tls.check(now) else {
             return Ok(tls);
         };
@@ -390,6 +426,11 @@ fn parse_clients(text: &str) -> Result<BTreeMap<PublicKey, Caller>, String> {
         }
     }
     Ok(clients)
+}
+
+/// Returns a client's key as a token for the HTTP API. Z85 has characters that RFC 6750 does not allow.
+pub fn bearer_token(key: &SecretKey) -> String {
+    crate::text::hex(&key.to_bytes())
 }
 
 /// Returns true if a client or operator can have this name.

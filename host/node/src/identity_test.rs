@@ -103,9 +103,45 @@ async fn changed_files_are_used_without_a_restart() {
     write(folder.path(), CLIENTS, "# nobody\n");
     security.changed().await.unwrap();
     assert_eq!(security.borrow().clients, [cluster].into());
+    identity.errors[0].wait_for(Option::is_some).await.unwrap();
+    assert!(identity.problem().unwrap().contains("the certificate is for node, node-3"));
     write_certificate(folder.path(), &authority.issue_until(&["node", "node-2"], 2900));
     identity.tls.changed().await.unwrap();
+    assert_eq!(identity.problem(), None);
     assert_eq!(identity.tls.borrow().names(), ["node", "node-2"]);
     // 2900-01-01.
     assert_eq!(identity.tls.borrow().ends_at(), Some(29_348_006_400));
+}
+
+#[tokio::test]
+async fn files_are_read_as_editors_save_them() {
+    let authority = Authority::new();
+    let expected = start(folder(&authority).path()).await.unwrap().clients_hash();
+    for (begin, line_end) in [("\u{feff}", "\r\n"), ("", "\r"), ("\n", " \t\n  ")] {
+        let folder = folder(&authority);
+        for name in [AUTHORITIES, CERTIFICATE, KEY, CURVE_KEYS, CLIENTS] {
+            let text = fs::read_to_string(folder.path().join(name)).unwrap();
+            write(folder.path(), name, &format!("{begin}{}", text.replace('\n', line_end)));
+        }
+        assert_eq!(start(folder.path()).await.unwrap().clients_hash(), expected, "{line_end:?}");
+    }
+}
+
+#[tokio::test]
+async fn hash_of_the_clients_covers_names_and_rights() {
+    let folder = folder(&Authority::new());
+    let mut hashes = std::collections::BTreeSet::new();
+    for list in ["# nobody", "a KEY query", "b KEY query", "a KEY command,query", "a KEY command"] {
+        write(folder.path(), CLIENTS, &list.replace("KEY", BILLING));
+        assert!(hashes.insert(start(folder.path()).await.unwrap().clients_hash()), "{list}");
+    }
+}
+
+#[test]
+fn group_may_read_a_private_key_only_if_root_owns_it() {
+    assert!(is_private(0, 2000, 0o440));
+    assert!(is_private(1000, 2000, 0o600));
+    assert!(!is_private(1000, 2000, 0o640));
+    assert!(!is_private(0, 2000, 0o460));
+    assert!(!is_private(0, 0, 0o444));
 }

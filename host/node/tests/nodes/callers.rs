@@ -75,3 +75,36 @@ async fn client_without_a_right_is_refused() {
     assert_eq!(writer.call(1, set("a", "1")).await, done());
     assert_eq!(query(&mut writer, LINEARIZABLE).await, Outcome::Forbidden);
 }
+
+/// Modules give work to sessions with capabilities.
+#[tokio::test(start_paused = true)]
+async fn session_with_capabilities_needs_the_right_to_send_commands() {
+    let cluster = Cluster::start().await;
+    let create = || ClientMessage::CreateSession {
+        nonce: memory::nonce(1),
+        creation_key: CreationKey([1; 16]),
+        timeout_ms: 0,
+        capabilities: Capabilities([("mail".to_owned(), "v1".to_owned())].into()),
+    };
+    let is_refused = |answer: &ServerMessage| {
+        matches!(answer, ServerMessage::SessionRejected { message, .. }
+            if message.contains("worker may not send commands"))
+    };
+    let query_only = Caller { may_command: false, ..caller("worker") };
+    let mut reader = cluster.connect_as(query_only.clone()).await;
+    reader.send(create()).await;
+    let answer = reader.next().await;
+    assert!(is_refused(&answer), "{answer:?}");
+
+    // The client loses the right while it has the session.
+    let mut worker = cluster.connect_as(caller("worker")).await;
+    worker.send(create()).await;
+    let ServerMessage::SessionCreated { session, secret, .. } = worker.next().await else {
+        panic!("no session");
+    };
+    let mut reader = cluster.connect_as(query_only).await;
+    let nonce = memory::nonce(2);
+    reader.send(ClientMessage::ContinueSession { nonce, session, secret, received: None }).await;
+    let answer = reader.next().await;
+    assert!(is_refused(&answer), "{answer:?}");
+}

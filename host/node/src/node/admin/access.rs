@@ -9,10 +9,11 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use quorate_gateway::client_socket::Caller;
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use super::{ErrorBody, HttpError};
+use super::{ErrorBody, ErrorCode, HttpError};
 use crate::identity::CurveAccess;
 
 /// Target of the lines in the log, for `log.filter`.
@@ -60,23 +61,24 @@ impl Operator {
         }
     }
 
-    /// Returns false if the operator was removed. The certificate is still valid then.
-    fn is_listed(&self) -> bool {
+    /// Returns true if the list of clients gives the operator a right. A certificate cannot be taken back,
+    /// so it never gives more than the list.
+    fn is_listed(&self, right: fn(&Caller) -> bool) -> bool {
         self.access.as_ref().is_none_or(|access| {
-            access.borrow().clients.values().any(|client| client.name == self.name)
+            access.borrow().clients.values().any(|client| client.name == self.name && right(client))
         })
     }
 
     fn check(&self, request: &Request) -> Result<(), HttpError> {
         let name = &self.name;
         let (message, hint) = match self.rights {
-            Rights::Everything | Rights::Read if !self.is_listed() => (
+            Rights::Everything | Rights::Read if !self.is_listed(|_| true) => (
                 format!("{name} is not in the list of clients and operators"),
                 "copy the file `clients` to all nodes, and try again after 10 s",
             ),
-            Rights::Everything => return Ok(()),
-            Rights::Read if !is_change(request) => return Ok(()),
-            Rights::Read => (
+            Rights::Everything if self.is_listed(|client| client.may_command) => return Ok(()),
+            Rights::Everything | Rights::Read if !is_change(request) => return Ok(()),
+            Rights::Everything | Rights::Read => (
                 format!("{name} may look, but not change anything"),
                 "use the identity of an admin; `quorate identity operator` makes one",
             ),
@@ -85,7 +87,7 @@ impl Operator {
                 "`quorate identity operator` makes an identity for this",
             ),
         };
-        Err(HttpError::new(StatusCode::FORBIDDEN, "not-allowed", message).hint(hint))
+        Err(HttpError::new(StatusCode::FORBIDDEN, ErrorCode::NotAllowed, message).hint(hint))
     }
 }
 

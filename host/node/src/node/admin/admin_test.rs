@@ -284,11 +284,13 @@ async fn operators_have_the_rights_of_their_certificate() {
     };
     let router = Router::new().fallback(async || r#"{"index":"7"}"#);
     let client = |name: &str| {
-        let rights = Caller { name: name.to_owned(), may_command: false, may_query: true };
+        let rights =
+            Caller { name: name.to_owned(), may_command: name == "alice", may_query: true };
         (SecretKey::generate().public_key(), rights)
     };
-    let clients = ["alice", "bob"].map(client).into();
+    let clients = ["alice", "bob", "carol"].map(client).into();
     let identity = NodeIdentity {
+        errors: Vec::new(),
         tls: watch::channel(tls(&authority, &[ANY_NODE, "node-1"])).1,
         curve: watch::channel(Arc::new(CurveAccess { cluster_keys: Vec::new(), clients })).1,
     };
@@ -308,6 +310,9 @@ async fn operators_have_the_rights_of_their_certificate() {
         ("bob.viewer", "POST", "/v1/payloads/convert", ok),
         ("bob.viewer", "POST", "/v1/modules", forbidden),
         ("bob.viewer", "DELETE", "/v1/snapshots/x", forbidden),
+        // The list of clients takes the right away that the certificate gives.
+        ("carol.admin", "GET", "/v1/status", ok),
+        ("carol.admin", "POST", "/v1/modules", forbidden),
         ("node-2", "GET", "/v1/status", forbidden),
         ("removed.admin", "GET", "/v1/status", forbidden),
     ] {
@@ -325,6 +330,7 @@ async fn operators_have_the_rights_of_their_certificate() {
         ("alice", "/v1/modules", "result=\"ok\" index=\"7\""),
         ("bob", "/v1/modules", "result=\"not-allowed\""),
         ("bob", "/v1/snapshots/x", "result=\"not-allowed\""),
+        ("carol", "/v1/modules", "result=\"not-allowed\""),
     ] {
         let is_line = |line: &str| {
             let words = [" audit: ", &format!("name=\"{name}\""), path, result];
@@ -332,7 +338,7 @@ async fn operators_have_the_rights_of_their_certificate() {
         };
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
-    assert_eq!(text.lines().count(), 3, "{text}");
+    assert_eq!(text.lines().count(), 4, "{text}");
 
     // Strangers do not reach the API.
     let mut stream = connect(tls(&foreign, &["eve.admin"])).await.unwrap();
