@@ -2,10 +2,11 @@
 
 use std::io::{self, Write as _};
 
-use quorate_node::admin::{ApiError, ErrorBody};
+use quorate_node::admin::{ApiError, ErrorBody, ErrorCode};
 use quorate_node::config;
 
 use crate::args::Format;
+use crate::commands::explain;
 use crate::output::{Exit, escape_controls};
 
 /// Error of a command. It can have several messages.
@@ -96,6 +97,7 @@ slugs! {
     NoSession = "no-session",
     NotAllowed = "not-allowed",
     NotApplied = "not-applied",
+    NodeError = "node-error",
     NodeStopped = "node-stopped",
     NodeTooOld = "node-too-old",
     OutcomeUnknown = "outcome-unknown",
@@ -229,13 +231,26 @@ impl From<config::Error> for Box<CliError> {
 /// Returns true if a node does not know the path, a field or a value of a request from this program.
 /// Released nodes say the last two only in the words of serde.
 pub(crate) fn is_too_old(error: &ErrorBody) -> bool {
-    match error.code.as_str() {
-        "not-found" | "method-not-allowed" => true,
-        "invalid-request" => {
+    match error.known_code() {
+        Some(ErrorCode::NotFound | ErrorCode::MethodNotAllowed) => true,
+        Some(ErrorCode::InvalidRequest) => {
             ["unknown field `", "unknown variant `"].iter().any(|text| error.message.contains(text))
         }
         _ => false,
     }
+}
+
+/// Returns the slug for an error of a node. Only a known refusal means that nothing was applied.
+fn slug_of(error: &ErrorBody) -> Slug {
+    use ErrorCode::*;
+    Slug::of(&error.code).unwrap_or_else(|| match error.known_code() {
+        Some(LimitInvalid | LimitUnknown) => Slug::LimitsRefused,
+        Some(CannotLead | MajorityLost | NodeUnknown | TooManyNodes) => Slug::MembersRefused,
+        Some(code) if code.is_refusal() => Slug::NotApplied,
+        // An activation fails with the name of the admission rule that the module breaks.
+        None if explain::page_of_rule(&error.code).is_some() => Slug::ModuleRejected,
+        _ => Slug::NodeError,
+    })
 }
 
 impl From<ErrorBody> for Box<CliError> {
@@ -245,21 +260,45 @@ impl From<ErrorBody> for Box<CliError> {
             return CliError::new(Exit::REFUSED, Slug::NodeTooOld, text)
                 .hint("upgrade the nodes, or use the `quorate` of their release");
         }
-        let slug = match error.code.as_str() {
-            "limit-invalid" | "limit-unknown" => Slug::LimitsRefused,
-            "cannot-lead" | "majority-lost" | "node-unknown" | "too-many-nodes" => {
-                Slug::MembersRefused
-            }
-            code => Slug::of(code).unwrap_or(Slug::NotApplied),
-        };
+        let slug = slug_of(&error);
         let exit = match slug {
             Slug::ModuleRejected => Exit::MODULE_REJECTED,
+            Slug::NoLeader => Exit::UNREACHABLE,
+            Slug::NodeError | Slug::OutcomeUnknown => Exit::UNKNOWN,
             _ => Exit::REFUSED,
         };
-        let failure = CliError::new(exit, slug, error.message);
+        let text = match slug {
+            Slug::NodeError => format!("{} ({})", error.message, error.code),
+            _ => error.message,
+        };
+        let failure = CliError::new(exit, slug, text);
         match error.hint {
             Some(hint) => failure.hint(hint),
             None => failure,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_refusal_says_that_nothing_was_applied() {
+        for (code, slug, exit) in [
+            ("busy", Slug::NotApplied, Exit::REFUSED),
+            ("majority-lost", Slug::MembersRefused, Exit::REFUSED),
+            ("module-name", Slug::ModuleName, Exit::REFUSED),
+            ("module-import", Slug::ModuleRejected, Exit::MODULE_REJECTED),
+            ("outcome-unknown", Slug::OutcomeUnknown, Exit::UNKNOWN),
+            ("fault", Slug::NodeError, Exit::UNKNOWN),
+            ("timeout", Slug::NodeError, Exit::UNKNOWN),
+            ("of-a-later-release", Slug::NodeError, Exit::UNKNOWN),
+        ] {
+            let (code, message) = (code.to_owned(), "why".to_owned());
+            let body = ErrorBody { code: code.clone(), message, hint: None, leader: None };
+            let error = Box::<CliError>::from(body);
+            assert_eq!((error.slug(), error.exit()), (slug, exit), "{code}");
         }
     }
 }

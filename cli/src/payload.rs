@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use hyper::StatusCode;
 use quorate_node::admin::{
     ARGUMENT_BYTES_MAX, ConversionRequest, ConversionResponse, PayloadKind, hex, unhex,
 };
@@ -199,7 +200,11 @@ impl PayloadConverter {
 
 fn conversion_error(error: RequestError) -> NodeError {
     NodeError::Final(match error {
-        RequestError::Refused(status, error) if status.is_client_error() && !is_too_old(&error) => {
+        RequestError::Refused(status, error)
+            if status.is_client_error()
+                && status != StatusCode::FORBIDDEN
+                && !is_too_old(&error) =>
+        {
             CliError::input(error.message)
         }
         RequestError::Refused(_, error) if error.code == "no-json" => {

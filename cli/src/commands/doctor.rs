@@ -52,6 +52,9 @@ struct DoctorReport {
 
 pub(crate) async fn run(args: &DoctorArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
     let mut checks = checks::run_local(&args.data_dir);
+    if let Err(problem) = crate::identity::check_operator() {
+        checks.push(Check::warn("identity", problem.message, "quorate explain not-allowed"));
+    }
     if options.endpoints_given {
         checks.push(check_cluster(options).await);
     }

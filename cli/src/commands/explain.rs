@@ -27,7 +27,7 @@ fn page_of(slug: Slug) -> Option<&'static str> {
 }
 
 /// Admission rules, such as `module-import`, share the page of `module-rejected`, which lists them.
-fn page_of_rule(name: &str) -> Option<&'static str> {
+pub(crate) fn page_of_rule(name: &str) -> Option<&'static str> {
     let page = page_of(Slug::ModuleRejected)?;
     (name.starts_with("module-") && page.contains(&format!("`{name}`"))).then_some(page)
 }

@@ -135,7 +135,8 @@ async fn metrics(State(admin): State<Arc<AdminState>>, headers: HeaderMap) -> im
     metrics.identity_unusable.set(admin.identity_problem().is_some().into());
     admin.note_scrape();
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
-    if accepted.is_some_and(|types| types.contains("text/plain") && !types.contains("openmetrics")) {
+    if accepted.is_some_and(|types| types.contains("text/plain") && !types.contains("openmetrics"))
+    {
         ([(header::CONTENT_TYPE, CLASSIC_CONTENT_TYPE)], metrics.encode_classic())
     } else {
         ([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics.encode())

@@ -203,6 +203,18 @@ fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     certificate.as_ref().map(names).unwrap_or_default()
 }
 
+/// Returns true if a read failed because the other side does not accept the own certificate.
+pub fn is_refused_certificate(error: &io::Error) -> bool {
+    use rustls::AlertDescription::*;
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(
+        cause,
+        Some(rustls::Error::AlertReceived(
+            BadCertificate | CertificateExpired | CertificateUnknown | DecryptError | UnknownCA
+        ))
+    )
+}
+
 /// Names the likely cause of a failed handshake.
 fn explain(error: io::Error) -> io::Error {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use quorate_raft::NotLeader;
 
+use super::ErrorCode;
+
 /// An HTTP status with its JSON body. The handlers map every error of the node to this type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpError {
@@ -36,28 +38,44 @@ pub struct ErrorBody {
     pub leader: Option<String>,
 }
 
+impl ErrorBody {
+    /// Returns `None` for the code of a module error, and for a code of a later release.
+    pub fn known_code(&self) -> Option<ErrorCode> {
+        ErrorCode::parse(&self.code)
+    }
+}
+
 impl HttpError {
-    pub(super) fn new(status: StatusCode, code: &str, message: impl fmt::Display) -> Self {
+    pub(super) fn new(status: StatusCode, code: ErrorCode, message: impl fmt::Display) -> Self {
+        Self::with_code(status, code.as_str(), message)
+    }
+
+    /// An error of a module has its own code, which can be the name of an admission rule.
+    pub(super) fn of_module(status: StatusCode, error: &crate::modules::Error) -> Self {
+        Self::with_code(status, error.code(), error)
+    }
+
+    fn with_code(status: StatusCode, code: &str, message: impl fmt::Display) -> Self {
         let (code, message) = (code.to_owned(), message.to_string());
         Self { status, body: ErrorBody { code, message, hint: None, leader: None } }
     }
 
     /// The request itself is wrong.
     pub(super) fn invalid(message: impl fmt::Display) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "invalid-request", message)
+        Self::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, message)
     }
 
-    pub(super) fn conflict(code: &str, message: impl fmt::Display) -> Self {
+    pub(super) fn conflict(code: ErrorCode, message: impl fmt::Display) -> Self {
         Self::new(StatusCode::CONFLICT, code, message)
     }
 
     /// The node cannot serve the request now.
-    pub(super) fn unavailable(code: &str, message: impl fmt::Display) -> Self {
+    pub(super) fn unavailable(code: ErrorCode, message: impl fmt::Display) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, code, message)
     }
 
     pub(super) fn not_running() -> Self {
-        Self::unavailable("not-running", "the node is still starting, or has stopped")
+        Self::unavailable(ErrorCode::NotRunning, "the node is still starting, or has stopped")
             .hint("try again")
     }
 
@@ -78,7 +96,8 @@ impl HttpError {
 
 impl From<NotLeader> for HttpError {
     fn from(error: NotLeader) -> Self {
-        let mut not_leader = Self::new(StatusCode::MISDIRECTED_REQUEST, "not-leader", &error);
+        let mut not_leader =
+            Self::new(StatusCode::MISDIRECTED_REQUEST, ErrorCode::NotLeader, &error);
         not_leader.body.leader = error.admin;
         not_leader
     }
@@ -87,7 +106,7 @@ impl From<NotLeader> for HttpError {
 impl From<Fault> for HttpError {
     fn from(fault: Fault) -> Self {
         let message = format!("internal error: {fault}");
-        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "fault", message)
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, ErrorCode::Fault, message)
     }
 }
 

@@ -10,8 +10,8 @@ use quorate_raft::machine::ApplyStatus;
 use quorate_runtime::drive::Driver;
 use serde::{Deserialize, Serialize};
 
-use super::HttpError;
 use super::request::{Params, wait_time};
+use super::{ErrorCode, HttpError};
 use crate::text::{self, hex};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ async fn hash(
     if !is_applied {
         let newest = *apply_status.applied().borrow();
         let message = format!("entry {index} is not applied yet; the newest is {newest}");
-        let error = HttpError::new(StatusCode::GATEWAY_TIMEOUT, "not-applied-yet", message);
+        let error = HttpError::new(StatusCode::GATEWAY_TIMEOUT, ErrorCode::NotAppliedYet, message);
         return Err(error.hint("the node is behind; ask again, or with a longer wait-ms"));
     }
     let hashes = apply_status.hashes();
@@ -63,7 +63,7 @@ async fn hash(
     let changes = hashes.partition_point(|(changed_at, _)| *changed_at <= index);
     let Some((_, hash)) = changes.checked_sub(1).and_then(|newest| hashes.get(newest)) else {
         let message = format!("the hash at entry {index} is no longer known");
-        let error = HttpError::new(StatusCode::GONE, "hash-forgotten", message);
+        let error = HttpError::new(StatusCode::GONE, ErrorCode::HashForgotten, message);
         return Err(error.hint("ask for a newer index"));
     };
     Ok(Json(HashAt { index, hash: hex(hash) }))

@@ -14,7 +14,7 @@ use quorate_raft::ProposeError;
 use serde::{Deserialize, Serialize};
 
 use super::request::JsonBody;
-use super::{AdminState, HttpError};
+use super::{AdminState, ErrorCode, HttpError};
 use crate::node::raft_group::RaftGroup;
 use crate::{compat, text};
 
@@ -101,12 +101,12 @@ impl RaftGroup {
             Some(OperationResult::NotActivated(why)) => {
                 let why = why.explain("the module");
                 let message = format!("the active module does not meet these limits: {why}");
-                Err(HttpError::conflict("limits-refused", message)
+                Err(HttpError::conflict(ErrorCode::LimitsRefused, message)
                     .hint("activate a module that meets them first"))
             }
             Some(OperationResult::Refused(Refusal::Migrating)) => {
                 let message = "the module's data is being migrated";
-                Err(HttpError::unavailable("migrating", message)
+                Err(HttpError::unavailable(ErrorCode::Migrating, message)
                     .hint("try again when the migration has ended"))
             }
             _ => Err(outcome_unknown()),
@@ -116,7 +116,7 @@ impl RaftGroup {
 
 fn outcome_unknown() -> HttpError {
     let message = "the leader changed, so the limits may or may not be set";
-    HttpError::unavailable("outcome-unknown", message)
+    HttpError::unavailable(ErrorCode::OutcomeUnknown, message)
         .hint("look at the limits; setting them again does no harm")
 }
 
@@ -137,10 +137,10 @@ impl From<InvalidLimits> for HttpError {
     fn from(error: InvalidLimits) -> Self {
         match error {
             InvalidLimits::Unknown { .. } => {
-                Self::new(StatusCode::BAD_REQUEST, "limit-unknown", error)
+                Self::new(StatusCode::BAD_REQUEST, ErrorCode::LimitUnknown, error)
                     .hint("`quorate limits show` lists them")
             }
-            _ => Self::new(StatusCode::BAD_REQUEST, "limit-invalid", error),
+            _ => Self::new(StatusCode::BAD_REQUEST, ErrorCode::LimitInvalid, error),
         }
     }
 }

@@ -13,7 +13,7 @@ use quorate_raft::types::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::request::JsonBody;
-use super::{AdminState, HttpError};
+use super::{AdminState, ErrorCode, HttpError};
 use crate::config::JoinToken;
 use crate::node::members::{LAG_MAX, Members};
 use crate::text::{self, rfc3339};
@@ -132,7 +132,7 @@ impl Members {
         let members = self.node.consensus.members().into_values();
         let members = members.filter_map(|member| member.raft.parse().ok()).collect();
         let mut token = JoinToken { node: 0, secret, members };
-        let join_until_us = self.node.driver.wall_us() + INVITATION_TIME.as_micros() as u64;
+        let join_until_us = self.token_start_us() + INVITATION_TIME.as_micros() as u64;
         let plan = self
             .change_plan(|plan| {
                 let is_planned = |node: &NodeId| plan.members.contains_key(node);
@@ -141,7 +141,7 @@ impl Members {
                 }
                 if plan.members.len() >= NODES_MAX {
                     let message = format!("the cluster has {NODES_MAX} nodes already");
-                    return Err(HttpError::conflict("too-many-nodes", message));
+                    return Err(HttpError::conflict(ErrorCode::TooManyNodes, message));
                 }
                 // A new token for the same place replaces an earlier one that nobody has used.
                 let joined = self.node.consensus.members();
@@ -197,7 +197,7 @@ impl Members {
         }
         let status = consensus.status();
         let refuse = |problem: &str| {
-            Err(HttpError::conflict("cannot-lead", format!("node {node} {problem}")))
+            Err(HttpError::conflict(ErrorCode::CannotLead, format!("node {node} {problem}")))
         };
         if !status.voters.newest().contains(&node) {
             return refuse("has no vote, so it cannot lead");
@@ -212,7 +212,8 @@ impl Members {
             return refuse("lacks too many log entries: try again when it has copied them");
         }
         self.transfer_to(&BTreeSet::from([node])).await.map_err(|problem| {
-            HttpError::unavailable("outcome-unknown", problem).hint("see `quorate cluster status`")
+            HttpError::unavailable(ErrorCode::OutcomeUnknown, problem)
+                .hint("see `quorate cluster status`")
         })?;
         // Another node with a longer log can win the election.
         if consensus.leadership().leader != Some(node) {
@@ -234,7 +235,8 @@ impl Members {
         let plan = query::membership_plan(&*self.node.state.view())?;
         plan.filter(|plan| plan.cluster == self.node.local_node.cluster()).ok_or_else(|| {
             let message = "the cluster has just begun, or some nodes run an older release";
-            HttpError::unavailable("busy", message).hint("try again when all nodes are upgraded")
+            HttpError::unavailable(ErrorCode::Busy, message)
+                .hint("try again when all nodes are upgraded")
         })
     }
 
@@ -250,7 +252,7 @@ impl Members {
             let is_changed = self.propose(plan.clone()).await.map_err(|error| match error {
                 ProposeError::Discarded => {
                     let message = "the leader changed, so the members may or may not change";
-                    HttpError::unavailable("outcome-unknown", message)
+                    HttpError::unavailable(ErrorCode::OutcomeUnknown, message)
                         .hint("see `quorate cluster status`")
                 }
                 ProposeError::NotLeader | ProposeError::Level { .. } | ProposeError::Stopped(_) => {
@@ -265,7 +267,7 @@ impl Members {
 }
 
 fn unknown_node(node: NodeId) -> HttpError {
-    HttpError::conflict("node-unknown", format!("the cluster has no node {node}"))
+    HttpError::conflict(ErrorCode::NodeUnknown, format!("the cluster has no node {node}"))
         .hint("`quorate cluster status` lists the nodes")
 }
 
@@ -289,5 +291,5 @@ fn would_stop(node: NodeId, answering: usize, silent: &[&NodeId]) -> HttpError {
             )
         }
     };
-    HttpError::conflict("majority-lost", message).hint(&hint)
+    HttpError::conflict(ErrorCode::MajorityLost, message).hint(&hint)
 }

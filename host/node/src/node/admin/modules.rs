@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::SemaphorePermit;
 
 use super::request::{JsonBody, Params, is_default, wait_time};
-use super::{AdminState, HttpError};
+use super::{AdminState, ErrorCode, HttpError};
 use crate::modules::{
     ActivationOutcome, ActivationRequest, DryRunReport, Error, FailedActivation, Loader, LogLine,
     LogSelection, Mode, ModuleLog, ModuleLogEvent, Quorum, export_name,
@@ -335,8 +335,12 @@ pub(super) async fn schema(
     let module = if hash == "active" { None } else { Some(module_hash(&hash)?) };
     let schema = admin.driver.blocking(move || quorate_http::stored_schema(&*view, module)).await?;
     let schema = schema.ok_or_else(|| {
-        HttpError::new(StatusCode::NOT_FOUND, "no-schema", "there is no module with a schema")
-            .hint("build it with `quorate module build`, and deploy it again")
+        HttpError::new(
+            StatusCode::NOT_FOUND,
+            ErrorCode::NoSchema,
+            "there is no module with a schema",
+        )
+        .hint("build it with `quorate module build`, and deploy it again")
     })?;
     Ok(Json(schema.document().clone()))
 }
@@ -417,7 +421,7 @@ impl From<Error> for HttpError {
             | Error::MigrationAborted
             | Error::NotActivated(_) => StatusCode::CONFLICT,
         };
-        let response = Self::new(status, error.code(), &error);
+        let response = Self::of_module(status, &error);
         match error.hint() {
             Some(hint) => response.hint(hint),
             None => response,
@@ -447,7 +451,7 @@ async fn module_bytes(group: &RaftGroup, body: Body, more: usize) -> Result<Vec<
     let body = body.map_err(|error| {
         if error.is::<LengthLimitError>() {
             let message = format!("the module is longer than {bytes_max} bytes (module-too-large)");
-            HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "module-rejected", message)
+            HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::ModuleRejected, message)
         } else {
             HttpError::invalid(error)
         }

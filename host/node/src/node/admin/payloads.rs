@@ -12,7 +12,7 @@ use quorate_gateway::query_runner::{ConversionError, Queries};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use super::{AdminState, BODY_BYTES_MAX, HttpError};
+use super::{AdminState, BODY_BYTES_MAX, ErrorCode, HttpError};
 use crate::text::{self, hex, unhex};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ pub(super) async fn convert(
     let body = body.map_err(|error| match error.status() {
         StatusCode::PAYLOAD_TOO_LARGE => {
             let message = format!("the body is longer than {} MiB", BODY_BYTES_MAX >> 20);
-            HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
+            HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::TooLarge, message)
         }
         _ => HttpError::invalid(error.body_text()),
     })?;
@@ -147,7 +147,7 @@ async fn run<T: Send + 'static>(
 fn module_json(json: String) -> Result<Box<RawValue>, HttpError> {
     RawValue::from_string(json).map_err(|error| {
         let message = format!("the module did not return valid JSON: {error}");
-        HttpError::new(StatusCode::UNPROCESSABLE_ENTITY, "view-refused", message)
+        HttpError::new(StatusCode::UNPROCESSABLE_ENTITY, ErrorCode::ViewRefused, message)
     })
 }
 
@@ -167,18 +167,22 @@ impl From<PayloadKind> for quorate_engine::PayloadKind {
 impl From<ConversionError> for HttpError {
     fn from(error: ConversionError) -> Self {
         match error {
-            ConversionError::NoModule => Self::unavailable("no-module", error),
+            ConversionError::NoModule => Self::unavailable(ErrorCode::NoModule, error),
             ConversionError::Behind(_) => {
-                Self::unavailable("behind", error).hint("try again, or ask another node")
+                Self::unavailable(ErrorCode::Behind, error).hint("try again, or ask another node")
             }
-            ConversionError::Forgotten(_) => Self::new(StatusCode::GONE, "module-forgotten", error)
-                .hint("`quorate module list` shows the stored modules"),
-            ConversionError::NotOffered => Self::new(StatusCode::NOT_IMPLEMENTED, "no-json", error)
-                .hint("give the payload as bytes, with `--hex` or `--file`"),
+            ConversionError::Forgotten(_) => {
+                Self::new(StatusCode::GONE, ErrorCode::ModuleForgotten, error)
+                    .hint("`quorate module list` shows the stored modules")
+            }
+            ConversionError::NotOffered => {
+                Self::new(StatusCode::NOT_IMPLEMENTED, ErrorCode::NoJson, error)
+                    .hint("give the payload as bytes, with `--hex` or `--file`")
+            }
             ConversionError::Refused(_) => {
-                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "view-refused", error)
+                Self::new(StatusCode::UNPROCESSABLE_ENTITY, ErrorCode::ViewRefused, error)
             }
-            ConversionError::Busy => Self::unavailable("busy", error).hint("try again"),
+            ConversionError::Busy => Self::unavailable(ErrorCode::Busy, error).hint("try again"),
             ConversionError::Fault(fault) => fault.into(),
         }
     }

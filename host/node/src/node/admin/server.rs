@@ -16,7 +16,7 @@ use quorate_runtime::drive::Driver;
 use tokio::net::TcpStream;
 
 use super::access::{self, Operator};
-use super::{BODY_BYTES_MAX, HttpError};
+use super::{BODY_BYTES_MAX, ErrorCode, HttpError};
 use crate::identity::NodeIdentity;
 
 pub(super) const CONNECTIONS_MAX: usize = 64;
@@ -43,13 +43,15 @@ pub async fn serve(
     let options = ServerOptions {
         name: "admin",
         connections_max: CONNECTIONS_MAX,
+        surplus_max: 0,
         connections_per_address: 16,
+        answers_half_closed: false,
         connection_time_max: Some(Duration::from_secs(300)),
         slow_paths: &["/v1/modules/dry-run", crate::compat::PLAN_PATH],
-        timeout: || {
+        timeout: Some(|| {
             let message = "the request took too long";
-            HttpError::new(StatusCode::REQUEST_TIMEOUT, "timeout", message).into_response()
-        },
+            HttpError::new(StatusCode::REQUEST_TIMEOUT, ErrorCode::Timeout, message).into_response()
+        }),
     };
     HttpServer::start(address, router, options, OperatorHandshake(identity), driver).await
 }
@@ -81,13 +83,13 @@ async fn refuse_pages(State(own_name): State<Arc<str>>, request: Request, next: 
         HttpError::new(StatusCode::FORBIDDEN, code, message)
     };
     if let Err(page) = check_origin(request.headers(), |_| false) {
-        return forbidden("foreign-page", &page).into_response();
+        return forbidden(ErrorCode::ForeignPage, &page).into_response();
     }
     if !OPEN_PATHS.contains(&request.uri().path())
         && let Err(host) = check_host(request.headers(), &own_name)
     {
         let hint = "use its IP address, or set this name in `listen.advertise-admin`";
-        return forbidden("foreign-host", &host).hint(hint).into_response();
+        return forbidden(ErrorCode::ForeignHost, &host).hint(hint).into_response();
     }
     next.run(request).await
 }

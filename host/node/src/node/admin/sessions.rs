@@ -14,7 +14,7 @@ use quorate_protocol::SessionId;
 use serde::{Deserialize, Serialize};
 
 use super::request::Params;
-use super::{AdminState, HttpError};
+use super::{AdminState, ErrorCode, HttpError};
 use crate::node::raft_group::RaftGroup;
 use crate::text;
 
@@ -175,15 +175,15 @@ impl RaftGroup {
             CloseRefused::NoSession => no_session(id),
             CloseRefused::Continued => {
                 let message = "the session was not closed, because its client has just resumed it";
-                HttpError::conflict("session-continued", message)
+                HttpError::conflict(ErrorCode::SessionContinued, message)
                     .hint("close it again if it must end all the same")
             }
             CloseRefused::Busy => {
-                HttpError::unavailable("busy", "the node is too busy").hint("try again")
+                HttpError::unavailable(ErrorCode::Busy, "the node is too busy").hint("try again")
             }
             CloseRefused::Unknown => {
                 let message = "the leader changed, so the session may or may not be closed";
-                HttpError::unavailable("outcome-unknown", message)
+                HttpError::unavailable(ErrorCode::OutcomeUnknown, message)
                     .hint("check whether it still exists; closing it again does no harm")
             }
         })
@@ -192,7 +192,7 @@ impl RaftGroup {
 
 fn no_session(id: SessionId) -> HttpError {
     let message = format!("there is no session {id}");
-    HttpError::new(StatusCode::NOT_FOUND, "no-session", message)
+    HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NoSession, message)
         .hint("`quorate session list` shows the sessions")
 }
 

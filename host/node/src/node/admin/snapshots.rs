@@ -66,7 +66,10 @@ pub(super) async fn begin(
             None if not_leader.leader.is_some() => not_leader.into(),
             problem => {
                 let problem = problem.as_deref().unwrap_or("no majority confirms the leader");
-                HttpError::unavailable(ErrorCode::NoLeader, format!("the data may be old: {problem}"))
+                HttpError::unavailable(
+                    ErrorCode::NoLeader,
+                    format!("the data may be old: {problem}"),
+                )
             }
         };
         return Err(refused.hint("ask another node, or accept old data with `?stale=true`"));

@@ -1,0 +1,83 @@
+//! The codes of the errors of the admin API. The node and the CLI share this list.
+
+macro_rules! codes {
+    (refusals { $($refusal:ident = $refusal_text:literal,)* }
+     uncertain { $($uncertain:ident = $uncertain_text:literal,)* }) => {
+        /// The stable name of an error. Errors of modules have their own codes: see
+        /// [`modules::Error::code`](crate::modules::Error::code).
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum ErrorCode {
+            $($refusal,)*
+            $($uncertain,)*
+        }
+
+        impl ErrorCode {
+            /// Returns `None` for a code that this release does not know.
+            pub fn parse(text: &str) -> Option<Self> {
+                match text {
+                    $($refusal_text => Some(Self::$refusal),)*
+                    $($uncertain_text => Some(Self::$uncertain),)*
+                    _ => None,
+                }
+            }
+
+            pub fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$refusal => $refusal_text,)*
+                    $(Self::$uncertain => $uncertain_text,)*
+                }
+            }
+
+            /// Returns true if a request with this error has certainly changed nothing.
+            pub fn is_refusal(self) -> bool {
+                matches!(self, $(Self::$refusal)|*)
+            }
+        }
+    };
+}
+
+codes! {
+    refusals {
+        Behind = "behind",
+        Busy = "busy",
+        CannotLead = "cannot-lead",
+        ForeignHost = "foreign-host",
+        ForeignPage = "foreign-page",
+        HashForgotten = "hash-forgotten",
+        InvalidRequest = "invalid-request",
+        LimitInvalid = "limit-invalid",
+        LimitUnknown = "limit-unknown",
+        LimitsRefused = "limits-refused",
+        MajorityLost = "majority-lost",
+        MethodNotAllowed = "method-not-allowed",
+        Migrating = "migrating",
+        ModuleForgotten = "module-forgotten",
+        ModuleRejected = "module-rejected",
+        NoChunk = "no-chunk",
+        NoJson = "no-json",
+        NoLeader = "no-leader",
+        NoModule = "no-module",
+        NoRoom = "no-room",
+        NoSchema = "no-schema",
+        NoSession = "no-session",
+        NodeBehind = "node-behind",
+        NodeUnknown = "node-unknown",
+        NotAllowed = "not-allowed",
+        NotAppliedYet = "not-applied-yet",
+        NotFound = "not-found",
+        NotLeader = "not-leader",
+        NotPoisoned = "not-poisoned",
+        NotRunning = "not-running",
+        SessionContinued = "session-continued",
+        SnapshotGone = "snapshot-gone",
+        SnapshotWriting = "snapshot-writing",
+        TooLarge = "too-large",
+        TooManyNodes = "too-many-nodes",
+        ViewRefused = "view-refused",
+    }
+    uncertain {
+        Fault = "fault",
+        OutcomeUnknown = "outcome-unknown",
+        Timeout = "timeout",
+    }
+}
