@@ -65,9 +65,10 @@ fn each_identity_has_the_files_that_it_needs() {
         ["ca.crt", "ca.key", "clients", "cluster.pub", "curve.key"].map(str::to_owned).to_vec();
     expected
         .extend(["node-1", "node-2"].iter().flat_map(|id| node.map(|name| format!("{id}/{name}"))));
-    let operator = ["ca.crt", "cluster.pub", "curve.key", "tls.crt", "tls.key"];
+    let operator = ["ca.crt", "cluster.pub", "curve.key", "tls.crt", "tls.key", "token"];
     expected.extend(operator.map(|name| format!("admin/{name}")));
-    expected.extend(["billing/cluster.pub", "billing/curve.key"].map(str::to_owned));
+    expected
+        .extend(["billing/cluster.pub", "billing/curve.key", "billing/token"].map(str::to_owned));
     expected.sort();
     assert_eq!(names, expected);
     quorate(folder.path(), "config check --config prod/node-2/quorate.toml").unwrap();
@@ -110,4 +111,87 @@ fn removed_client_is_in_no_list() {
         assert_eq!(rights(&clients(list)), [("admin", "command,query")], "{list}");
     }
     assert!(quorate(folder.path(), "identity remove prod alice").is_err());
+}
+
+#[test]
+fn last_administrator_is_removed_only_after_a_question() {
+    let folder = new_cluster();
+    quorate(folder.path(), "identity operator prod viewer --viewer").unwrap();
+    let error = quorate(folder.path(), "identity remove prod admin").unwrap_err();
+    assert!(error.contains("admin is the last operator who may change the cluster"), "{error}");
+    quorate(folder.path(), "identity operator prod alice").unwrap();
+    quorate(folder.path(), "identity remove prod admin").unwrap();
+    assert!(quorate(folder.path(), "identity remove prod alice").is_err());
+    quorate(folder.path(), "identity remove prod alice --yes").unwrap();
+}
+
+#[test]
+fn nodes_can_have_the_ids_of_an_existing_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let twice = quorate(folder.path(), "identity new prod --node a --node 1=b").unwrap_err();
+    assert!(twice.contains("two nodes have the id 1"), "{twice}");
+    quorate(folder.path(), "identity new prod --node 5=a --node 8=b --node c").unwrap();
+    for id in [5, 8, 9] {
+        let check = format!("config check --config prod/node-{id}/quorate.toml");
+        assert_eq!(quorate(folder.path(), &check).unwrap(), format!("ok: node {id}\n"));
+    }
+}
+
+#[test]
+fn config_check_finds_what_a_start_would_find() {
+    for (file, old, new, expected) in [
+        ("clients", "command,query", "write", "\"write\" is no right"),
+        ("tls.key", "PRIVATE", "PUBLIC", "no private key"),
+        ("quorate.toml", "identity = \".\"", "identity = \"../node-2\"", "this is node 1, but"),
+        ("quorate.toml", "module = \"kv\"", "module = \"./no.wasm\"", "cannot be read"),
+        ("quorate.toml", "module = \"kv\"", "module = \"prod/ca.crt\"", "is refused"),
+        ("quorate.toml", "[node]", "[log]\nfilter = \"a=loud\"\n[node]", "log.filter"),
+        ("quorate.toml", "[node]", "[node]\ndata-dir = \"prod/ca.crt/d\"", "is not a directory"),
+    ] {
+        let folder = new_cluster();
+        let file = folder.path().join("prod/node-1").join(file);
+        fs::write(&file, fs::read_to_string(&file).unwrap().replace(old, new)).unwrap();
+        let checked = quorate(folder.path(), "config check --config prod/node-1/quorate.toml");
+        assert!(checked.as_ref().is_err_and(|error| error.contains(expected)), "{checked:?}");
+    }
+}
+
+#[test]
+fn config_check_warns_of_a_setting_without_an_effect() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("c"), "[security]\rplain-clients = true\r").unwrap();
+    let json = quorate(folder.path(), "config check --config c -o json").unwrap();
+    assert!(json.starts_with(r#"{"ok":true,"warnings":["security.plain-clients has no"#), "{json}");
+}
+
+#[test]
+fn restore_names_what_it_got_instead_of_a_snapshot() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("c"), "[node]\ndata-dir = \"data\"\n").unwrap();
+    fs::write(folder.path().join("s.gz"), b"\x1f\x8b\x08\0").unwrap();
+    for (file, expected) in
+        [("s.gz", "compressed with gzip"), ("c", "not a snapshot"), ("-", "input: it is empty")]
+    {
+        let error = quorate(folder.path(), &format!("snapshot restore {file} --config c"));
+        assert!(error.as_ref().is_err_and(|error| error.contains(expected)), "{error:?}");
+    }
+    assert!(!folder.path().join("data").exists());
+}
+
+#[test]
+fn expired_certificate_of_an_operator_is_named() {
+    let folder = new_cluster();
+    let prod = folder.path().join("prod");
+    let key =
+        |file| rcgen::KeyPair::from_pem(&fs::read_to_string(prod.join(file)).unwrap()).unwrap();
+    let mut authority = rcgen::CertificateParams::default();
+    authority.distinguished_name.push(rcgen::DnType::CommonName, "Quorate cluster");
+    let mut params = rcgen::CertificateParams::new(["admin.admin".to_owned()]).unwrap();
+    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let expired =
+        params.signed_by(&key("admin/tls.key"), &rcgen::Issuer::new(authority, key("ca.key")));
+    fs::write(prod.join("admin/tls.crt"), expired.unwrap().pem()).unwrap();
+    let status = "cluster status --identity prod/admin --endpoints tcp://127.0.0.1:1";
+    let error = quorate(folder.path(), status).unwrap_err();
+    assert!(error.contains("the certificate prod/admin/tls.crt has expired"), "{error}");
 }

@@ -36,7 +36,8 @@ Examples:
     Operator(OperatorIdentityArgs),
     /// Lock out a client or an operator
     #[command(after_help = "\
-Deletes the name from the file `clients` of each node. Copy this file to the servers.
+Deletes the name from the file `clients` of each node. Copy this file to the servers. Asks first if no
+other operator could change the cluster.
 
 Examples:
   quorate identity remove prod billing")]
@@ -60,9 +61,15 @@ pub(crate) struct IdentityFolderArgs {
 pub(crate) struct NewIdentityArgs {
     /// Folder to create
     pub(crate) folder: PathBuf,
-    /// Address of a server, without a port; can be repeated
-    #[arg(long = "node", value_name = "HOST", required = true, value_parser = parse_host)]
-    pub(crate) nodes: Vec<Host>,
+    /// Address of a server, without a port; can be repeated. The ids count from 1, or from ID
+    #[arg(long = "node", value_name = "[ID=]HOST", required = true, value_parser = parse_node)]
+    pub(crate) nodes: Vec<(Option<u64>, Host)>,
+}
+
+fn parse_node(text: &str) -> Result<(Option<u64>, Host), String> {
+    let Some((id, host)) = text.split_once('=') else { return Ok((None, parse_host(text)?)) };
+    let id = id.parse::<u32>().ok().filter(|id| *id > 0);
+    Ok((Some(id.ok_or("expected an id from 1 before the =")?.into()), parse_host(host)?))
 }
 
 #[derive(Debug, Args)]

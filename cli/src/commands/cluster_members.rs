@@ -1,16 +1,18 @@
 //! `quorate cluster token`, `remove`, `lead` and `drain`: change the members and the leader.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_node::admin::{Done, Drain, Invitation, NewMember, Status};
+use quorate_node::admin::{Done, Drain, Invitation, MemberStatus, NewMember, Status};
 use serde::Serialize;
 use tokio::time::Instant;
 
+use crate::args::identity::Host;
 use crate::args::{DrainArgs, GlobalArgs, NodeArgs, TokenArgs};
-use crate::commands::identity::{ClusterFolder, node_config};
+use crate::commands::identity::{ClusterFolder, RAFT_PORT, node_config};
 use crate::confirm::confirm;
 use crate::error::{CliError, Slug};
 use crate::http::{self, RequestError};
+use crate::identity;
 use crate::leader::{LeaderClient, UnconfirmedPolicy};
 use crate::output::{Exit, print_result};
 use crate::topology::discover;
@@ -29,13 +31,15 @@ struct InvitedNode {
 }
 
 pub(crate) async fn token(args: &TokenArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
-    // Open the folder first, because a token reserves an id.
+    // Check the arguments first, because a token reserves an id.
     let server = match (&args.ca, &args.address) {
         (Some(ca), Some(address)) => {
             let cluster = ClusterFolder::open(ca)?;
             let deadline = Instant::now() + options.timeout;
             let status: Status =
                 discover(options, deadline).await?.get("/v1/status", deadline).await?;
+            check_authority(&cluster, ca)?;
+            check_address(address, args.replaces, &status, options).await?;
             Some((cluster, address, status.cluster_name))
         }
         _ => None,
@@ -49,11 +53,54 @@ pub(crate) async fn token(args: &TokenArgs, options: &GlobalArgs) -> Result<Exit
             let (node, join) = (invitation.node_id, &invitation.join);
             let join = format!("join = \"{join}\"\n");
             let config = node_config(address, &name, node, &join);
-            Some(cluster.add_node(node, Some(&config))?)
+            let folder = cluster.add_node(node, Some(&config));
+            if folder.is_err() {
+                // Nobody has the token. If this fails, the invitation expires.
+                let path = format!("/v1/members/{node}/remove");
+                let _ = post::<Done>(options, &path, &(), UnconfirmedPolicy::Retry).await;
+            }
+            Some(folder?)
         }
         None => None,
     };
     print_result(&InvitedNode { invitation, folder }, InvitedNode::text, options)
+}
+
+/// Checks that `ca` has the keys of the cluster that has just accepted the identity of this process.
+fn check_authority(cluster: &ClusterFolder, ca: &Path) -> Result<(), Box<CliError>> {
+    let Some(identity) = identity::get() else {
+        return Err(CliError::input("the cluster has no keys, so a node with keys cannot join it")
+            .hint("leave out --ca and --address"));
+    };
+    if cluster.is_trusted_by(&identity.folder)? {
+        return Ok(());
+    }
+    Err(CliError::input(format!("--ca {} has the keys of another cluster", ca.display()))
+        .hint(format!("name the directory in which {} was made", identity.folder.display())))
+}
+
+/// Refuses the address of a member that runs, unless the new node replaces this member.
+async fn check_address(
+    address: &Host,
+    replaces: Option<u64>,
+    status: &Status,
+    options: &GlobalArgs,
+) -> Result<(), Box<CliError>> {
+    let raft = format!("tcp://{}", address.with_port(RAFT_PORT));
+    let members = status.members.iter().filter(|member| Some(member.id) != replaces);
+    for member in members.filter(|member| member.raft.eq_ignore_ascii_case(&raft)) {
+        let deadline = Instant::now() + options.timeout;
+        let list = async |admin: String, deadline| http::get(&admin, "/v1/members", deadline).await;
+        let seen: Vec<MemberStatus> =
+            LeaderClient::new(options, deadline).request(UnconfirmedPolicy::Retry, list).await?;
+        if seen.iter().any(|seen| seen.id == member.id && seen.answers) {
+            let node = member.id;
+            let text = format!("node {node} runs at {address}");
+            return Err(CliError::new(Exit::REFUSED, Slug::MembersRefused, text)
+                .hint(format!("name the address of the new server, or add --replaces {node}")));
+        }
+    }
+    Ok(())
 }
 
 impl InvitedNode {

@@ -1,10 +1,14 @@
 //! `quorate config`: checks and shows the configuration of a node.
 
+use std::io::{self, Write as _};
+
 use quorate_node::config::{
-    DEFAULT_TOML, JoinToken, Layers, Loaded, Origin, Override, Setting, environment, load,
+    Config, DEFAULT_TOML, JoinToken, Layers, Loaded, Origin, Override, Setting, environment, load,
 };
+use quorate_node::node::{self, StartError};
 use serde::Serialize;
 
+use super::serve::{driver, parse_log_filter, start_error};
 use crate::args::{ConfigCommand, ConfigSourceArgs, Format, GlobalArgs};
 use crate::error::CliError;
 use crate::output::{Exit, print, print_json};
@@ -14,6 +18,13 @@ struct SettingOutput<'a> {
     key: &'a str,
     value: &'a str,
     origin: String,
+}
+
+#[derive(Serialize)]
+struct CheckOutput {
+    ok: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// Reads and checks the configuration: the file, then the environment, then the flags.
@@ -35,19 +46,28 @@ pub(crate) fn read(
 pub(crate) fn run(command: &ConfigCommand, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
     match command {
         ConfigCommand::Default => print(DEFAULT_TOML)?,
-        ConfigCommand::Check(source) => {
-            let loaded = read(source, None)?;
-            match options.output {
-                Format::Text => print(&match loaded.config.node_id() {
-                    Some(node) => format!("ok: node {node}"),
-                    None => "ok".to_owned(),
-                })?,
-                Format::Json => print(r#"{"ok":true}"#)?,
-            }
-        }
+        ConfigCommand::Check(source) => check(&read(source, None)?.config, options)?,
         ConfigCommand::Show { source, origin } => show(&read(source, None)?, *origin, options)?,
     }
     Ok(Exit::OK)
+}
+
+/// Finds the mistakes that a start would find. Warnings go to standard error, or into the JSON.
+fn check(config: &Config, options: &GlobalArgs) -> Result<(), Box<CliError>> {
+    parse_log_filter(&config.log.filter)?;
+    let warnings = node::check::check(config, &driver()?);
+    let warnings = warnings.map_err(|error| match error {
+        StartError::DataDir { reason } => CliError::input(reason),
+        error => start_error(&error, None),
+    })?;
+    if options.output == Format::Json {
+        return print_json(&CheckOutput { ok: true, warnings });
+    }
+    for warning in warnings {
+        // The result is still useful without the warning.
+        let _ = writeln!(io::stderr(), "warning: {warning}");
+    }
+    print(&config.node_id().map_or_else(|| "ok".to_owned(), |node| format!("ok: node {node}")))
 }
 
 fn show(loaded: &Loaded, with_origin: bool, options: &GlobalArgs) -> Result<(), Box<CliError>> {

@@ -16,14 +16,17 @@ use crate::args::identity::{
     ClientIdentityArgs, Host, IdentityCommand, IdentityFolderArgs, IdentityNameArgs,
     NewIdentityArgs, OperatorIdentityArgs,
 };
+use crate::confirm::confirm;
 use crate::error::CliError;
 use crate::output::{Exit, print_result};
 
 /// Name of the first operator.
 pub(crate) const FIRST_OPERATOR: &str = "admin";
 const CLIENT_PORT: u16 = 7400;
-const RAFT_PORT: u16 = 7401;
+pub(crate) const RAFT_PORT: u16 = 7401;
 const ADMIN_PORT: u16 = 7402;
+const HEALTH_PORT: u16 = 7403;
+const HTTP_PORT: u16 = 7450;
 
 pub(crate) fn run(command: &IdentityCommand, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
     match command {
@@ -43,14 +46,21 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result<Exit, Box<CliErro
         let text = format!("{} cannot be the name of a cluster", args.folder.display());
         CliError::input(text).hint("name a folder with at most 64 bytes")
     })?;
-    if let Some((at, host)) =
-        args.nodes.iter().enumerate().find(|(at, host)| args.nodes[..*at].contains(host))
-    {
-        let text = format!("--node {host} is given twice");
-        return Err(CliError::input(text).hint(format!("node {} needs its own server", at + 1)));
+    let mut nodes: Vec<(u64, &Host)> = Vec::new();
+    for (id, host) in &args.nodes {
+        let id = id.unwrap_or_else(|| nodes.last().map_or(1, |(last, _)| last + 1));
+        if nodes.iter().any(|(_, other)| *other == host) {
+            let text = format!("--node {host} is given twice");
+            return Err(CliError::input(text).hint(format!("node {id} needs its own server")));
+        }
+        if nodes.iter().any(|(other, _)| *other == id) {
+            return Err(CliError::input(format!("two nodes have the id {id}")));
+        }
+        nodes.push((id, host));
     }
     let cluster = ClusterFolder::create(&path)?;
-    let nodes = || (1_u64..).zip(&args.nodes);
+    let first = nodes.first().map_or(1, |(id, _)| *id);
+    let nodes = || nodes.iter().copied();
     let peers: String = nodes()
         .map(|(id, host)| format!("{id} = \"tcp://{}\"\n", host.with_port(RAFT_PORT)))
         .collect();
@@ -64,13 +74,13 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result<Exit, Box<CliErro
         cluster.add_node(id, Some(&node_config(host, name, id, &members)))?;
     }
     let endpoints: Vec<String> =
-        args.nodes.iter().map(|host| format!("tcp://{}", host.with_port(CLIENT_PORT))).collect();
+        nodes().map(|(_, host)| format!("tcp://{}", host.with_port(CLIENT_PORT))).collect();
     let identity = path.join(FIRST_OPERATOR);
     let result = json!({ "identity": identity, "endpoints": endpoints });
     let text = |_: &_| {
         let folder = args.folder.display();
         format!(
-            "{folder}/node-1 has the keys and the configuration of node 1, and so on. Copy each folder to\n\
+            "{folder}/node-{first} has the keys and the configuration of node {first}, and so on. Copy each folder to\n\
              its server. Keep {folder}/ca.key secret: whoever has it can control the cluster.\n\
              As soon as the nodes run, this computer can control them:\n  \
              export QUORATE_IDENTITY={}\n  \
@@ -106,6 +116,10 @@ admin = "{any}:{ADMIN_PORT}"
 advertise-client = "tcp://{client}"
 advertise-raft = "tcp://{raft}"
 advertise-admin = "{admin}"
+# Opens a port for probes and Prometheus. It needs no key, and serves only /livez, /readyz and /metrics.
+# health = "{any}:{HEALTH_PORT}"
+# Opens the HTTP API, for clients in any language. It uses TLS, and clients need their key.
+# http = "{any}:{HTTP_PORT}"
 
 [cluster]
 name = {cluster}
@@ -140,7 +154,11 @@ fn operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result<Exit, B
 }
 
 fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
-    ClusterFolder::open(&args.folder)?.remove_client(&args.name)?;
+    let (cluster, name) = (ClusterFolder::open(&args.folder)?, &args.name);
+    if cluster.administrators()? == [name.as_str()] {
+        confirm(&format!("{name} is the last operator who may change the cluster"), options)?;
+    }
+    cluster.remove_client(name)?;
     print_result(&json!({}), |_| copy_clients(&args.folder), options)
 }
 

@@ -115,7 +115,8 @@ impl SnapshotStream {
             return None;
         }
         if let Some((_, program)) = COMPRESSORS.iter().find(|(magic, _)| chunk.starts_with(magic)) {
-            let hint = format!("run `{program} -dc FILE | quorate snapshot restore - --config ...`");
+            let hint =
+                format!("run `{program} -dc FILE | quorate snapshot restore - --config ...`");
             return Some((format!("it is compressed with {program}"), hint));
         }
         let problem =

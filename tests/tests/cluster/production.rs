@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::network::{connect, write_until};
 
 /// Programs that the tests need, besides those of every Debian system.
-const TOOLS: [&str; 3] = ["dpkg-shlibdeps", "man", "systemd-analyze"];
+const TOOLS: [&str; 4] = ["dpkg-shlibdeps", "jq", "man", "systemd-analyze"];
 const VERSIONS: [&str; 2] = ["0.1.0", "0.2.0"];
 
 /// Servers, and the computer of their operator.
@@ -128,7 +128,8 @@ fn commands(page: &str, title: &str, exports: &mut String) -> String {
     let commands = blocks.collect::<Vec<_>>().join("\n");
     assert!(!commands.is_empty(), "{title} has no commands");
     let script = format!("{exports}{commands}");
-    for line in commands.lines().filter(|line| line.starts_with("export ")) {
+    for line in commands.lines().filter(|line| line.starts_with("export ") || line.contains("() {"))
+    {
         *exports += &format!("{line}\n");
     }
     script
@@ -148,13 +149,14 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
             let client = connect(&site.servers, &site.folder.path().join("orders/admin"));
             write_until(&client, &stop, &Mutex::default());
         });
-        for title in ["Add a client", "Add an operator", "Lock somebody out", "Replace keys"] {
-            run_section("security.md", title);
-        }
         run_section("production.md", "Save the data");
         site.run(site.servers.bash(3, "ip link set eth0 down"));
         run_section("production.md", "Replace a server");
         run_section("production.md", "Upgrade Quorate");
+        run_section("security.md", "Reach all nodes");
+        for title in ["Add a client", "Add an operator", "Lock somebody out", "Replace keys"] {
+            run_section("security.md", title);
+        }
         drop(running);
         writer.join().unwrap();
     });

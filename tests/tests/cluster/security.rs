@@ -155,3 +155,66 @@ fn strangers_disturb_nobody() {
         writing.join().unwrap();
     });
 }
+
+async fn secure_node() -> Cluster {
+    let settings = Settings { secure: true, http: true, nodes: 1, ..Settings::default() };
+    Cluster::start_with(settings).await.unwrap()
+}
+
+#[tokio::test]
+async fn wrong_keys_are_named_before_anything_changes() {
+    let cluster = secure_node().await;
+    let run = |identity: &str, arguments: &str| {
+        let mut command = cluster.quorate_command(&arguments.split(' ').collect::<Vec<_>>());
+        command.current_dir(cluster.folder()).env("QUORATE_IDENTITY", identity).output().unwrap()
+    };
+    let copy = |from: &str, to: &str| {
+        std::fs::copy(cluster.folder().join(from), cluster.folder().join(to)).unwrap();
+    };
+    assert!(run("keys/admin", "identity new other --node a").status.success());
+    // The viewer gets a certificate of another cluster, and `other/admin` a CURVE key that is not listed.
+    copy("other/admin/tls.crt", "keys/viewer/tls.crt");
+    copy("other/admin/tls.key", "keys/viewer/tls.key");
+    copy("keys/cluster.pub", "other/admin/cluster.pub");
+    std::fs::create_dir(cluster.keys().join("node-2")).unwrap();
+    for (identity, arguments, slug, cause) in [
+        ("keys/billing", "call set key=a value=1", "not-allowed", "has the keys of a client"),
+        ("keys/billing", r#"query {"get":{"key":"a"}}"#, "not-allowed", "has the keys of a client"),
+        ("keys/viewer", "session list", "not-allowed", "the node refuses your certificate"),
+        ("other/admin", "session list", "not-allowed", "does not accept the key"),
+        ("keys/admin", "cluster token --ca other --address b", "invalid-input", "another cluster"),
+        ("keys/admin", "cluster token --ca keys --address b", "identity-exists", "node-2"),
+    ] {
+        let errors = String::from_utf8(run(identity, arguments).stderr).unwrap();
+        let is_named = errors.starts_with(&format!("error[{slug}]")) && errors.contains(cause);
+        assert!(is_named, "{identity} {arguments}: {errors}");
+    }
+    let status = String::from_utf8(run("keys/admin", "cluster status -o json").stdout).unwrap();
+    let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+    assert_eq!(status["members"].as_array().unwrap().len(), 1, "no invitation is left: {status}");
+
+    let key = std::fs::read_to_string(cluster.keys().join("viewer/curve.key")).unwrap();
+    let headers = format!("Authorization: Bearer {}\r\nQuorate-Capability: a=b\r\n", key.trim());
+    let (code, body) = cluster.post(cluster.ids()[0], "/v1/stream", &headers, "").await.unwrap();
+    assert!(code == 403 && body.contains("viewer may not send commands"), "{code} {body}");
+}
+
+/// libzmq connects again after 100 ms, and gives up for good if its key is refused then.
+#[tokio::test]
+#[ignore = "soak"]
+async fn client_with_changed_rights_can_connect_again_at_once() {
+    use quorate_client::Transport as _;
+
+    let cluster = secure_node().await;
+    let transport = CurveTransport::from_folder(cluster.keys().join("billing")).unwrap();
+    let endpoint = cluster.endpoints().remove(0);
+    let mut connection = transport.connect(endpoint.clone()).await.unwrap();
+    let list = cluster.keys().join("node-1/clients");
+    let clients = std::fs::read_to_string(&list).unwrap();
+    std::fs::write(list, clients.replace("command,query", "query")).unwrap();
+    let closed = tokio::time::timeout(Duration::from_secs(60), connection.incoming.recv()).await;
+    assert_eq!(closed, Ok(None));
+    transport.connect(endpoint).await.unwrap();
+    let billing = client(&cluster, "billing").connect().await.unwrap();
+    assert!(billing.call_bytes(kv::set("a", "1")).await.is_err());
+}

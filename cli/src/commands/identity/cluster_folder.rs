@@ -99,6 +99,30 @@ impl ClusterFolder {
         })
     }
 
+    /// Returns the listed operators who may change the cluster, as far as their folders are here.
+    pub(super) fn administrators(&self) -> Result<Vec<String>, Box<CliError>> {
+        let clients = read_text(&self.path.join(CLIENTS), FILE_BYTES_MAX)?;
+        let is_administrator = |name: &&str| {
+            let tls = read_tls(&self.path.join(name));
+            tls.is_ok_and(|tls| tls.names().contains(&format!("{name}.admin")))
+        };
+        let names = clients.lines().filter_map(client_name);
+        Ok(names.filter(is_administrator).map(str::to_owned).collect())
+    }
+
+    /// Returns true if the operator whose identity is in `folder` trusts an authority of this cluster.
+    pub(crate) fn is_trusted_by(&self, folder: &Path) -> Result<bool, Box<CliError>> {
+        let authorities = |folder: &Path| {
+            let text = read_text(&folder.join(AUTHORITIES), FILE_BYTES_MAX)?;
+            let text: String = text.split_whitespace().collect();
+            let blocks = text.split("-----BEGINCERTIFICATE-----").skip(1);
+            let bodies = blocks.filter_map(|block| Some(block.split_once('-')?.0.to_owned()));
+            Ok::<Vec<String>, Box<CliError>>(bodies.collect())
+        };
+        let trusted = authorities(folder)?;
+        Ok(authorities(&self.path)?.iter().any(|own| trusted.contains(own)))
+    }
+
     /// Signs new certificates for all folders that have one. Returns their names.
     pub(super) fn renew(&self) -> Result<Vec<String>, Box<CliError>> {
         let mut renewed = Vec::new();
@@ -130,6 +154,8 @@ impl ClusterFolder {
         let key = SecretKey::generate();
         let folder = self.path.join(name);
         create_file(&folder.join(CURVE_KEYS), &format!("{key}\n"))?;
+        let token = quorate_node::identity::bearer_token(&key);
+        create_file(&folder.join(quorate_node::identity::TOKEN), &format!("{token}\n"))?;
         self.copy(&["cluster.pub"], &folder)?;
         let rights = if is_query_only { "query" } else { "command,query" };
         self.edit_clients(|clients| {
