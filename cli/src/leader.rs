@@ -1,6 +1,6 @@
 //! Requests that only the leader can serve. They follow the leader when it changes.
 
-use quorate_node::admin::ErrorBody;
+use quorate_node::admin::{ErrorBody, ErrorCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Duration, Instant, sleep};
@@ -150,14 +150,15 @@ fn next_step(admin: &str, error: RequestError, unconfirmed: UnconfirmedPolicy) -
 }
 
 fn after_refusal(mut error: ErrorBody, unconfirmed: UnconfirmedPolicy) -> NextStep {
-    match (error.code.as_str(), error.leader.take()) {
-        ("not-leader", Some(leader)) => NextStep::FollowLeader(leader),
-        ("not-leader", None) => NextStep::Retry(no_leader(&error.message)),
-        ("outcome-unknown" | "timeout", _) => after_unconfirmed(
+    use ErrorCode::*;
+    match (error.known_code(), error.leader.take()) {
+        (Some(NotLeader), Some(leader)) => NextStep::FollowLeader(leader),
+        (Some(NotLeader), None) => NextStep::Retry(no_leader(&error.message)),
+        (Some(OutcomeUnknown | Timeout), _) => after_unconfirmed(
             CliError::new(Exit::UNREACHABLE, Slug::Unreachable, error.message),
             unconfirmed,
         ),
-        ("busy" | "not-running" | "migrating", _) => NextStep::Retry(error.into()),
+        (Some(Busy | NotRunning | Migrating), _) => NextStep::Retry(error.into()),
         _ => NextStep::Fail(error.into()),
     }
 }

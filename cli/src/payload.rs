@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use quorate_node::admin::{
-    ARGUMENT_BYTES_MAX, ConversionRequest, ConversionResponse, PayloadKind, hex, unhex,
+    ARGUMENT_BYTES_MAX, ConversionRequest, ConversionResponse, ErrorCode, PayloadKind, hex, unhex,
 };
 use quorate_node::compat::VIEW_PATH;
 use serde_json::value::RawValue;
@@ -176,7 +176,9 @@ impl PayloadConverter {
                     answer = http::post(admin, VIEW_PATH, request, deadline).await;
                 }
                 match answer {
-                    Err(RequestError::Refused(_, error)) if error.code == "no-module" => {
+                    Err(RequestError::Refused(_, error))
+                        if error.known_code() == Some(ErrorCode::NoModule) =>
+                    {
                         is_starting.store(true, Ordering::Relaxed);
                         Err(NodeError::TryNext(error.message))
                     }
@@ -207,7 +209,7 @@ fn conversion_error(error: RequestError) -> NodeError {
         {
             CliError::input(error.message)
         }
-        RequestError::Refused(_, error) if error.code == "no-json" => {
+        RequestError::Refused(_, error) if error.known_code() == Some(ErrorCode::NoJson) => {
             CliError::new(Exit::USAGE, Slug::NoJson, error.message)
                 .hint("give the payload as bytes, with --hex or --file")
         }

@@ -36,8 +36,8 @@ Examples:
     Operator(OperatorIdentityArgs),
     /// Lock out a client or an operator
     #[command(after_help = "\
-Deletes the name from the file `clients` of each node. Copy this file to the servers. Asks first if no
-other operator could change the cluster.
+Deletes the name from the file `clients` of each node. Copy this file to the servers. Asks first
+if no other operator could change the cluster.
 
 Examples:
   quorate identity remove prod billing")]

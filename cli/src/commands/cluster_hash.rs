@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_node::admin::{ConsistencyCheckStatus, HashAt, Status};
+use quorate_node::admin::{ConsistencyCheckStatus, ErrorCode, HashAt, Status};
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -65,7 +65,9 @@ async fn compare_hashes(
         let hashes = members.iter().map(|member| get_hash(member, Some(index), deadline));
         let hashes = join_all(hashes).await;
         let is_forgotten = hashes.iter().any(|hash| match hash {
-            Err(RequestError::Refused(_, error)) => error.code == "hash-forgotten",
+            Err(RequestError::Refused(_, error)) => {
+                error.known_code() == Some(ErrorCode::HashForgotten)
+            }
             _ => false,
         });
         if !is_forgotten || Instant::now() >= deadline {

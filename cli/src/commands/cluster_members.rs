@@ -53,7 +53,7 @@ pub(crate) async fn token(args: &TokenArgs, options: &GlobalArgs) -> Result<Exit
             let (node, join) = (invitation.node_id, &invitation.join);
             let join = format!("join = \"{join}\"\n");
             let config = node_config(address, &name, node, &join);
-            let folder = cluster.add_node(node, Some(&config));
+            let folder = cluster.add_node(node, &address.to_string(), Some(&config));
             if folder.is_err() {
                 // Nobody has the token. If this fails, the invitation expires.
                 let path = format!("/v1/members/{node}/remove");
@@ -86,7 +86,7 @@ async fn check_address(
     status: &Status,
     options: &GlobalArgs,
 ) -> Result<(), Box<CliError>> {
-    let raft = format!("tcp://{}", address.with_port(RAFT_PORT));
+    let raft = address.with_port(RAFT_PORT);
     let members = status.members.iter().filter(|member| Some(member.id) != replaces);
     for member in members.filter(|member| member.raft.eq_ignore_ascii_case(&raft)) {
         let deadline = Instant::now() + options.timeout;

@@ -294,21 +294,21 @@ mod tests {
     #[test]
     fn later_commands_wait_for_the_refused_one() {
         let mut connections = connections(Version::V2);
-        assert!(connections.admit_command(ID, RequestId(1), ALL));
-        assert!(!connections.admit_command(ID, RequestId(2), 10));
+        assert!(connections.admit_command(ID, CommandId::InSession(RequestId(1)), ALL));
+        assert!(!connections.admit_command(ID, CommandId::InSession(RequestId(2)), 10));
         connections.command_done(ID, ALL);
-        assert!(!connections.admit_command(ID, RequestId(3), 10));
-        assert!(connections.admit_command(ID, RequestId(2), 10));
-        assert!(connections.admit_command(ID, RequestId(3), 10));
+        assert!(!connections.admit_command(ID, CommandId::InSession(RequestId(3)), 10));
+        assert!(connections.admit_command(ID, CommandId::InSession(RequestId(2)), 10));
+        assert!(connections.admit_command(ID, CommandId::InSession(RequestId(3)), 10));
     }
 
     #[test]
     fn version_1_commands_need_no_order() {
         let mut connections = connections(Version::V1);
-        assert!(connections.admit_command(ID, RequestId(1), ALL));
-        assert!(!connections.admit_command(ID, RequestId(2), 10));
+        assert!(connections.admit_command(ID, CommandId::InSession(RequestId(1)), ALL));
+        assert!(!connections.admit_command(ID, CommandId::InSession(RequestId(2)), 10));
         connections.command_done(ID, ALL);
-        assert!(connections.admit_command(ID, RequestId(3), 10));
+        assert!(connections.admit_command(ID, CommandId::InSession(RequestId(3)), 10));
     }
 
     #[test]

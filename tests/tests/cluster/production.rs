@@ -153,6 +153,10 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
         site.run(site.servers.bash(3, "ip link set eth0 down"));
         run_section("production.md", "Replace a server");
         run_section("production.md", "Upgrade Quorate");
+        site.operate(
+            "(quorate cluster token --ca orders --address 10.0.0.1 --identity orders/admin \
+             --endpoints tcp://10.0.0.1:7400 || true) 2>&1 | grep 'node 1 runs at 10.0.0.1'",
+        );
         run_section("security.md", "Reach all nodes");
         for title in ["Add a client", "Add an operator", "Lock somebody out", "Replace keys"] {
             run_section("security.md", title);
