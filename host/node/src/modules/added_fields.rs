@@ -85,7 +85,6 @@ mod tests {
             (r#"{"anna":1}"#, r#"{"anna":1,"bert":2}"#, false),
             (r#"{"sum":18455751272964304953}"#, r#"{"sum":18455751272964304954,"unit":0}"#, false),
             ("[1]", "[1,2]", false),
-            // The payloads differ, but their JSON does not show it.
             ("1", "1", false),
         ] {
             assert_eq!(added.explain(was, would), is_explained, "{was} -> {would}");

@@ -327,7 +327,7 @@ impl<'a> ReplayComparison<'a> {
             let is_extended = matches!(
                 (&was, &would),
                 (Outcome::Success { payload: was }, Outcome::Success { payload: would })
-                    if self.is_extended(PayloadKind::Answer, was, would)
+                    if self.is_extended(was, would)
             );
             report.add_difference(is_extended, || AnswerDifference {
                 to: self.display_payload(self.active(), PayloadKind::Query, payload),
@@ -350,7 +350,7 @@ impl<'a> ReplayComparison<'a> {
                 (
                     OperationResult::Responded { response: Response::Success(was), .. },
                     OperationResult::Responded { response: Response::Success(would), .. },
-                ) if self.is_extended(PayloadKind::Response, was, would)
+                ) if self.is_extended(was, would)
             );
             report.add_difference(is_extended, || AnswerDifference {
                 to: format!("{index}:{position}"),
@@ -361,10 +361,12 @@ impl<'a> ReplayComparison<'a> {
     }
 
     /// Returns true if the new module's payload only has more fields.
-    fn is_extended(&self, kind: PayloadKind, was: &[u8], would: &[u8]) -> bool {
-        let was = self.json(self.active(), kind, was);
-        let would = self.json(self.dry_run.candidate.hash, kind, would);
-        was.zip(would).is_some_and(|(was, would)| self.added_fields.explain(&was, &would))
+    fn is_extended(&self, was: &[u8], would: &[u8]) -> bool {
+        // Only clients of a module with the codec `json` can skip a field that they do not know.
+        let active = self.dry_run.candidate.active.as_ref();
+        let texts = str::from_utf8(was).ok().zip(str::from_utf8(would).ok());
+        active.is_some_and(|active| active.manifest.codec == "json")
+            && texts.is_some_and(|(was, would)| self.added_fields.explain(was, would))
     }
 
     fn active(&self) -> ModuleHash {
@@ -389,19 +391,16 @@ impl<'a> ReplayComparison<'a> {
         }
     }
 
-    fn json(&self, module: ModuleHash, kind: PayloadKind, payload: &[u8]) -> Option<String> {
+    /// Displays a payload as JSON if the module can convert it, or else in hexadecimal.
+    fn display_payload(&self, module: ModuleHash, kind: PayloadKind, payload: &[u8]) -> String {
         let limits = &self.dry_run.candidate.limits.module;
         let engine = &self.dry_run.deps.engine;
         let converted = engine.payload_to_json(module, limits, kind, payload, DISPLAY_TICKS);
-        match converted.map(|ran| ran.outcome) {
+        let json = match converted.map(|ran| ran.outcome) {
             Ok(Ok(ModuleReturn::Success(json))) => String::from_utf8(json).ok(),
             _ => None,
-        }
-    }
-
-    /// Displays a payload as JSON if the module can convert it, or else in hexadecimal.
-    fn display_payload(&self, module: ModuleHash, kind: PayloadKind, payload: &[u8]) -> String {
-        let mut text = self.json(module, kind, payload).unwrap_or_else(|| hex(payload));
+        };
+        let mut text = json.unwrap_or_else(|| hex(payload));
         if text.len() > DISPLAYED_BYTES_MAX {
             text.truncate(text.floor_char_boundary(DISPLAYED_BYTES_MAX));
             text.push('…');
