@@ -389,6 +389,12 @@ impl Cluster {
         self.node(id).http
     }
 
+    /// Returns the address of a node for other nodes.
+    #[must_use]
+    pub fn raft_address(&self, id: NodeId) -> SocketAddr {
+        self.node(id).raft
+    }
+
     /// Returns the address of a node's admin API.
     #[must_use]
     pub fn admin_address(&self, id: NodeId) -> SocketAddr {
@@ -526,8 +532,8 @@ fn create_keys(binary: &Path, folder: &Path, nodes: u16) -> Result<()> {
         ensure!(output.status.success(), "{command:?}: {errors}");
         Ok(())
     };
-    // The nodes of a test have other addresses.
-    let servers: Vec<String> = (1..=nodes).map(|node| format!("--node=server-{node}")).collect();
+    // Each node needs a host of its own. Only that of the first one is true.
+    let servers: Vec<String> = (1..=nodes).map(|node| format!("--node=127.0.0.{node}")).collect();
     run(&["new", "keys"], &servers)?;
     run(&["operator", "keys", "viewer", "--viewer"], &[])?;
     run(&["client", "keys", "billing"], &[])

@@ -15,6 +15,8 @@ pub struct Settings {
     pub module: String,
     /// More lines for the table `[genesis]`.
     pub genesis: String,
+    /// More lines for the table `[raft]`.
+    pub raft: String,
     pub profile: Profile,
     /// An existing program, such as another release. By default, the current code is built.
     pub binary: Option<PathBuf>,
@@ -24,6 +26,8 @@ pub struct Settings {
     pub accept_version_1: bool,
     /// Serve the HTTP API.
     pub http: bool,
+    /// Value of `http.streams-max`, if not the default.
+    pub streams_max: Option<usize>,
     pub heartbeat_interval: Duration,
     /// Shortest and longest election timeout.
     pub election_timeout: [Duration; 2],
@@ -41,11 +45,13 @@ impl Default for Settings {
             nodes: 3,
             module: "kv".to_owned(),
             genesis: String::new(),
+            raft: String::new(),
             profile: Profile::current(),
             binary: None,
             secure: false,
             accept_version_1: false,
             http: false,
+            streams_max: None,
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: [Duration::from_millis(500), Duration::from_secs(1)],
             data: None,
@@ -71,6 +77,8 @@ pub(super) fn configuration(
         String::new()
     };
     let http = if settings.http { format!("http = \"{}\"", node.http) } else { String::new() };
+    let streams_max = settings.streams_max.map(|max| format!("[http]\nstreams-max = {max}"));
+    let streams_max = streams_max.unwrap_or_default();
     let security = if settings.secure {
         format!("[security]\nidentity = 'keys/node-{}'", node.id)
     } else {
@@ -90,6 +98,7 @@ admin = "{admin}"
 {leader_proxy}
 {http}
 {security}
+{streams_max}
 
 [cluster]
 name = "test"
@@ -99,6 +108,7 @@ name = "test"
 [raft]
 heartbeat-interval = "{heartbeat}"
 election-timeout = "{shortest}..{longest}"
+{raft_lines}
 
 [gateway]
 accept-version-1 = {version_1}
@@ -116,5 +126,6 @@ module = '{module}'
         version_1 = settings.accept_version_1,
         module = settings.module,
         genesis = settings.genesis,
+        raft_lines = settings.raft,
     )
 }

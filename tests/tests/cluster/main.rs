@@ -2,10 +2,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
+#[cfg(debug_assertions)]
+mod alerts;
 mod console;
 mod corpora;
 mod documents;
 mod faults;
+mod health;
 mod http;
 mod interop;
 mod languages;

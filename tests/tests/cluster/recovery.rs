@@ -1,6 +1,6 @@
 //! Nodes that cannot continue: lost, full and read-only disks, and operations that panic or hang.
 
-mod full_disk;
+pub(crate) mod full_disk;
 mod load;
 mod long_log;
 mod new_cluster;

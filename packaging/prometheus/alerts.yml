@@ -1,0 +1,118 @@
+# Alerts for Quorate clusters. docs/metrics.md has the scrape configuration.
+# Each cluster needs a job of its own, with a name that begins with "quorate".
+
+groups:
+  - name: quorate
+    rules:
+      - alert: QuorateNoLeader
+        expr: count by (job) (up{job=~"quorate.*"}) unless on (job) quorate_server_has_leader == 1
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster serves no client, because no majority of its voters is in contact.
+
+      - alert: QuorateNodeDown
+        expr: up{job=~"quorate.*"} == 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: The node does not answer. If it has exited, its log names the reason.
+
+      - alert: QuorateNodeCutOff
+        expr: quorate_server_has_leader == 0 and on (job) quorate_server_has_leader == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: The node runs, but takes no part in the cluster.
+
+      - alert: QuorateVoterMissing
+        expr: >-
+          max by (job) ((quorate_server_voters - quorate_server_voters_answering)
+          * quorate_server_is_leader) > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: A voter does not answer the leader. The cluster survives fewer failures.
+
+      - alert: QuorateOtherCluster
+        expr: quorate_server_other_cluster == 1
+        labels: {severity: critical}
+        annotations:
+          summary: Two clusters use the same addresses. Clients may write to the wrong one.
+
+      # The node exits after one more scrape, so the alert must outlast the series.
+      - alert: QuorateStateHashMismatch
+        expr: max_over_time(quorate_state_hash_mismatch_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The data of the node differs from that of a majority. Replace the node.
+
+      - alert: QuorateDiskFull
+        expr: quorate_disk_low == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The node refuses commands for lack of disk space.
+
+      - alert: QuorateDiskFilling
+        expr: >-
+          quorate_disk_free_bytes
+          < on (job, instance) 2 * sum by (job, instance) (quorate_disk_db_size_bytes) + 300 * 2^20
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: The disk will soon have no room for a snapshot.
+
+      - alert: QuorateCertificateExpires
+        expr: quorate_certificate_expires_seconds < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: The certificate of the node expires within 30 days.
+
+      - alert: QuorateIdentityUnusable
+        expr: quorate_identity_unusable == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: The node cannot load its identity files, and would not start again.
+
+      - alert: QuorateModuleTraps
+        expr: sum by (job) (increase(quorate_module_traps_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The module has trapped. `quorate module logs` has the details.
+
+      - alert: QuorateFrequentElections
+        expr: max by (job) (increase(quorate_server_leader_changes_seen_total[1h])) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: The leader changes often. The network or a disk may be too slow.
+
+      - alert: QuorateSlowDisk
+        expr: histogram_quantile(0.99, rate(quorate_disk_log_fsync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Commands wait for the disk of the node.
+
+      - alert: QuorateFollowerBehind
+        expr: quorate_raft_replication_lag_entries > 1024
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A member lacks many log entries.
+
+      - alert: QuorateFileDescriptors
+        expr: >-
+          increase(quorate_client_accept_failures_total[10m]) > 0
+          or process_open_fds{job=~"quorate.*"} > 0.95 * process_max_fds
+        labels: {severity: warning}
+        annotations:
+          summary: The node lacks file descriptors. Raise its limit, or lower `connections-max`.
+
+      - alert: QuorateNoBackup
+        expr: >-
+          sum by (job) (increase(quorate_snapshots_exported_total[26h])) == 0
+          and on (job) quorate_snapshots_exported_total offset 26h
+        labels: {severity: warning}
+        annotations:
+          summary: Nobody has saved a snapshot for 26 hours.

@@ -1,0 +1,198 @@
+# promtool test rules packaging/prometheus/alerts_test.yml
+# Each check lists all alerts that fire.
+
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+
+tests:
+  - name: an election is no outage, and a healthy cluster does not hide a broken one
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate", instance="a"}', values: 1x20}
+      - {series: 'quorate_server_has_leader{job="quorate", instance="a"}', values: 1 0 1 0x15}
+      - {series: 'up{job="quorate-other", instance="z"}', values: 1x20}
+      - {series: 'quorate_server_has_leader{job="quorate-other", instance="z"}', values: 1x20}
+    promql_expr_test:
+      - expr: &firing count by (alertname, job, instance) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="QuorateNoLeader", job="quorate"}', value: 1}
+
+  - name: all nodes are down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate", instance="a"}', values: 1 0 0 0}
+      - {series: 'quorate_server_has_leader{job="quorate", instance="a"}', values: 1 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="QuorateNoLeader", job="quorate"}', value: 1}
+          - {labels: '{alertname="QuorateNodeDown", job="quorate", instance="a"}', value: 1}
+
+  - name: a follower is cut off
+    interval: 1m
+    input_series:
+      - {series: 'quorate_server_has_leader{job="quorate", instance="a"}', values: 1x3}
+      - {series: 'quorate_server_has_leader{job="quorate", instance="b"}', values: 1 0 0 0}
+      - {series: 'quorate_server_is_leader{job="quorate", instance="a"}', values: 1x3}
+      - {series: 'quorate_server_voters{job="quorate", instance="a"}', values: 3x3}
+      - {series: 'quorate_server_voters_answering{job="quorate", instance="a"}', values: 3 2 2 2}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="QuorateNodeCutOff", job="quorate", instance="b"}', value: 1}
+          - {labels: '{alertname="QuorateVoterMissing", job="quorate"}', value: 1}
+
+  - name: another cluster appears
+    interval: 1m
+    input_series:
+      - {series: 'quorate_server_other_cluster{job="quorate", instance="a"}', values: 0 1}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="QuorateOtherCluster", job="quorate", instance="a"}', value: 1}
+
+  - name: a node with other data exits after one scrape
+    interval: 1m
+    input_series:
+      - {series: 'quorate_state_hash_mismatch_total{job="quorate", instance="a"}', values: 0 1 stale}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="QuorateStateHashMismatch", job="quorate", instance="a"}', value: 1}
+
+  - name: the disk fills
+    interval: 1m
+    input_series:
+      - {series: 'quorate_disk_free_bytes{job="quorate", instance="a"}', values: 9e9 2e9 2e9 1e7}
+      - {series: 'quorate_disk_db_size_bytes{job="quorate", instance="a", file="state"}', values: 1e9x3}
+      - {series: 'quorate_disk_db_size_bytes{job="quorate", instance="a", file="raft"}', values: 1e8x3}
+      - {series: 'quorate_disk_low{job="quorate", instance="a"}', values: 0 0 0 1}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="QuorateDiskFilling", job="quorate", instance="a"}', value: 1}
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="QuorateDiskFilling", job="quorate", instance="a"}', value: 1}
+          - {labels: '{alertname="QuorateDiskFull", job="quorate", instance="a"}', value: 1}
+
+  - name: the identity has problems
+    interval: 1m
+    input_series:
+      - {series: 'quorate_certificate_expires_seconds{job="quorate", instance="a"}', values: 2592030-60x3}
+      - {series: 'quorate_identity_unusable{job="quorate", instance="a"}', values: 0 1 1}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="QuorateCertificateExpires", job="quorate", instance="a"}', value: 1}
+          - {labels: '{alertname="QuorateIdentityUnusable", job="quorate", instance="a"}', value: 1}
+
+  - name: the module traps once
+    interval: 1m
+    input_series:
+      - {series: 'quorate_module_traps_total{job="quorate", instance="a", code="panicked"}', values: 0 0 1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="QuorateModuleTraps", job="quorate"}', value: 1}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: []
+
+  - name: the leader changes every minute
+    interval: 1m
+    input_series:
+      - {series: 'quorate_server_leader_changes_seen_total{job="quorate", instance="a"}', values: 1+1x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="QuorateFrequentElections", job="quorate"}', value: 1}
+
+  - name: the disk is slow, and a follower falls behind
+    interval: 1m
+    input_series:
+      - {series: 'quorate_disk_log_fsync_duration_seconds_bucket{job="quorate", instance="a", le="0.1024"}', values: 0+90x20}
+      - {series: 'quorate_disk_log_fsync_duration_seconds_bucket{job="quorate", instance="a", le="0.2048"}', values: 0+100x20}
+      - {series: 'quorate_disk_log_fsync_duration_seconds_bucket{job="quorate", instance="a", le="+Inf"}', values: 0+100x20}
+      - {series: 'quorate_raft_replication_lag_entries{job="quorate", instance="a", peer="2"}', values: 0+2000x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="QuorateSlowDisk", job="quorate", instance="a"}', value: 1}
+          - {labels: '{alertname="QuorateFollowerBehind", job="quorate", instance="a"}', value: 1}
+
+  - name: file descriptors run out
+    interval: 1m
+    input_series:
+      - {series: 'quorate_client_accept_failures_total{job="quorate", instance="a"}', values: 0 1}
+      - {series: 'process_open_fds{job="quorate", instance="b"}', values: 50 1000}
+      - {series: 'process_max_fds{job="quorate", instance="b"}', values: 1024 1024}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 0m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="QuorateFileDescriptors", job="quorate", instance="a"}', value: 1}
+          - {labels: '{alertname="QuorateFileDescriptors", job="quorate", instance="b"}', value: 1}
+
+  - name: the daily backup stops
+    interval: 5m
+    input_series:
+      - {series: 'quorate_snapshots_exported_total{job="quorate", instance="a"}', values: 0x12 1x330}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 30m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 26h30m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 27h30m
+        exp_samples:
+          - {labels: '{alertname="QuorateNoBackup", job="quorate"}', value: 1}

@@ -1,0 +1,231 @@
+//! The alert rules of packaging/, with made-up series and with a real Prometheus.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use quorate_protocol::NodeId;
+use quorate_tests::{Cluster, Settings, skipped, wait_for};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::health::{succeeds, tiny};
+use crate::recovery::full_disk::SmallDisk;
+
+const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/prometheus/alerts.yml");
+const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/probe.wasm");
+const POISON: &str = "the-poison";
+
+fn has_tools(tools: &[&str]) -> bool {
+    let missing = tools.iter().find(|tool| Command::new(tool).arg("--version").output().is_err());
+    missing.inspect(|tool| skipped(format!("alerts: {tool} is not installed"))).is_none()
+}
+
+#[test]
+fn every_rule_is_documented_and_passes_its_test() {
+    let tests = Path::new(RULES).with_file_name("alerts_test.yml");
+    let (rules, tested) = (fs::read_to_string(RULES).unwrap(), fs::read_to_string(&tests).unwrap());
+    for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
+        assert!(tested.contains(alert), "{alert} has no test");
+        assert!(
+            include_str!("../../../docs/metrics.md").contains(alert),
+            "{alert} is not documented"
+        );
+    }
+    if has_tools(&["promtool"]) {
+        succeeds(Command::new("promtool").args(["test", "rules"]).arg(tests));
+    }
+}
+
+struct Prometheus {
+    process: Child,
+    url: String,
+    _directory: TempDir,
+}
+
+impl Prometheus {
+    fn start(jobs: &[Value]) -> Self {
+        let directory = TempDir::new().unwrap();
+        let config = json!({
+            "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
+            "rule_files": [RULES],
+            "scrape_configs": jobs,
+        });
+        fs::write(directory.path().join("prometheus.yml"), config.to_string()).unwrap();
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let mut command = Command::new("prometheus");
+        command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
+        command.arg(format!("--web.listen-address={address}")).current_dir(&directory);
+        let process = command.stderr(Stdio::null()).spawn().unwrap();
+        Self { process, url: format!("http://{address}"), _directory: directory }
+    }
+
+    /// Returns the values of a label in the result of a query.
+    async fn query(&self, query: &str, label: &str) -> Option<BTreeSet<String>> {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let mut command = Command::new("promtool");
+        let output = command.args(["query", "instant", "-o", "json", &self.url, query]).output();
+        let samples: Vec<Value> = serde_json::from_slice(&output.unwrap().stdout).ok()?;
+        samples.iter().map(|sample| Some(sample["metric"][label].as_str()?.to_owned())).collect()
+    }
+
+    /// Returns the alerts of a job that have fired so far, without their prefix.
+    async fn fired(&self, job: &str) -> Option<BTreeSet<String>> {
+        let query = format!(r#"max_over_time(ALERTS{{job="{job}",alertstate="firing"}}[1h])"#);
+        let names = self.query(&query, "alertname").await?;
+        Some(names.iter().map(|name| name.replace("Quorate", "")).collect())
+    }
+
+    /// Checks that the alerts fire after their cause, and not before.
+    async fn expect(&self, job: &str, alerts: &[&str], cause: impl AsyncFnOnce()) {
+        let before = wait_for("Prometheus answers", async || self.fired(job).await).await.unwrap();
+        assert!(!alerts.iter().any(|alert| before.contains(*alert)), "too early: {before:?}");
+        cause().await;
+        self.wait(job, alerts).await;
+    }
+
+    async fn wait(&self, job: &str, alerts: &[&str]) {
+        let have_fired = async || {
+            let fired = self.fired(job).await?;
+            alerts.iter().all(|alert| fired.contains(*alert)).then_some(())
+        };
+        wait_for(&format!("{alerts:?} fire"), have_fired).await.unwrap();
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+fn job(name: &str, cluster: &Cluster) -> Value {
+    let targets: Vec<_> = cluster.ids().into_iter().map(|id| cluster.admin_address(id)).collect();
+    json!({ "job_name": name, "static_configs": [{ "targets": targets }] })
+}
+
+/// Leaves out the alerts that need ten minutes or more, and the one about file descriptors.
+#[tokio::test]
+#[ignore = "soak"]
+async fn alerts_fire_the_first_time_that_their_cause_occurs() {
+    if !has_tools(&["prometheus", "promtool", "faketime"]) {
+        return;
+    }
+    let Some(disk) = SmallDisk::mount() else {
+        return skipped("alerts: this process may not mount");
+    };
+    let raft = r#"consistency-check-interval = "2s""#.to_owned();
+    let (cluster, single, other) = tokio::join!(
+        Cluster::start_with(Settings { raft, ..Settings::default() }),
+        Cluster::start_with(Settings {
+            secure: true,
+            module: PROBE.to_owned(),
+            data: Some(disk.path().to_owned()),
+            ..tiny(1)
+        }),
+        Cluster::start_with(tiny(1)),
+    );
+    let (mut cluster, single, mut other) = (cluster.unwrap(), single.unwrap(), other.unwrap());
+    let (mut secure, viewer) = (job("quorate-single", &single), single.keys().join("viewer"));
+    secure["scheme"] = "https".into();
+    secure["tls_config"] = json!({
+        "ca_file": viewer.join("ca.crt"),
+        "cert_file": viewer.join("tls.crt"),
+        "key_file": viewer.join("tls.key"),
+        "server_name": "node",
+    });
+    let prometheus = Prometheus::start(&[job("quorate", &cluster), secure]);
+    let healthy = async || prometheus.query("quorate_server_has_leader == 1", "instance").await;
+    wait_for("all nodes are scraped", async || healthy().await.filter(|it| it.len() == 4))
+        .await
+        .unwrap();
+    tokio::join!(
+        break_cluster(&prometheus, &mut cluster, &mut other),
+        break_host(&prometheus, &single, &disk)
+    );
+}
+
+async fn break_cluster(prometheus: &Prometheus, cluster: &mut Cluster, other: &mut Cluster) {
+    let [first, second, third] = [1, 2, 3].map(NodeId);
+    let address = cluster.raft_address(third).to_string();
+    let elections = async || {
+        for node in ["1", "2"].repeat(5) {
+            // A node that was not elected has caused an election, too.
+            cluster.quorate(&["cluster", "lead", node]).unwrap();
+        }
+    };
+    prometheus.expect("quorate", &["FrequentElections"], elections).await;
+
+    let wrong_port = async || {
+        cluster.stop_node(third).await.unwrap();
+        let advertise = format!("QUORATE_LISTEN__ADVERTISE_RAFT=tcp://{address}");
+        let wrapper =
+            ["env", "QUORATE_LISTEN__RAFT=tcp://127.0.0.1:0", &advertise].map(str::to_owned);
+        cluster.restart_node_under(third, &wrapper).unwrap();
+    };
+    prometheus.expect("quorate", &["NodeCutOff", "VoterMissing"], wrong_port).await;
+
+    // If only one node skips a command, its data differs.
+    let skip_on_one_node = async || {
+        cluster.stop_node(third).await.unwrap();
+        cluster.set_failpoint(third, Some(&format!("panic:{POISON}")));
+        cluster.restart_node(third).unwrap();
+        cluster.wait_until_ready(third).await.unwrap();
+        succeeds(&mut cluster.quorate_command(&[
+            "call",
+            "set",
+            "key=a",
+            &format!("value={POISON}"),
+        ]));
+        cluster.wait_until_ended(third).await.unwrap();
+        let output = cluster.output(third);
+        let skip = output.lines().find_map(|line| line.trim().strip_prefix("quorate repair skip "));
+        succeeds(
+            cluster.quorate_command(&["repair", "skip", "--yes"]).args(skip.unwrap().split(' ')),
+        );
+        cluster.restart_node(third).unwrap();
+    };
+    prometheus.expect("quorate", &["StateHashMismatch"], skip_on_one_node).await;
+
+    let take_address = async || {
+        cluster.wait_until_ended(third).await.unwrap();
+        other.stop_node(first).await.unwrap();
+        let file = other.folder().join("node-1.toml");
+        let config = fs::read_to_string(&file).unwrap();
+        fs::write(file, config.replace(&other.raft_address(first).to_string(), &address)).unwrap();
+        other.restart_node(first).unwrap();
+    };
+    prometheus.expect("quorate", &["OtherCluster"], take_address).await;
+    let (_, readiness) = cluster.get(first, "/readyz?verbose").await.unwrap();
+    assert!(readiness.contains("another cluster") && readiness.ends_with("\nok\n"), "{readiness}");
+
+    prometheus.expect("quorate", &["NoLeader"], async || cluster.kill_node(second).unwrap()).await;
+    prometheus.wait("quorate", &["NodeDown"]).await;
+}
+
+async fn break_host(prometheus: &Prometheus, single: &Cluster, disk: &SmallDisk) {
+    let leave_free = |name: &str, mebibytes: u64| {
+        let file = fs::File::create(disk.path().join(name)).unwrap();
+        let bytes = disk.free_bytes() - (mebibytes << 20);
+        rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes).unwrap();
+    };
+    let trap = async || {
+        single.quorate(&["call", r#"{"number":1,"action":"trap"}"#, "--timeout", "60s"]).unwrap();
+    };
+    prometheus.expect("quorate-single", &["ModuleTraps"], trap).await;
+    let neglect = async || {
+        leave_free("first", 200);
+        // Certificates are valid for 1825 days.
+        let mut renew = Command::new("faketime");
+        renew.args(["-f", "-1810d"]).arg(single.folder().join("quorate"));
+        succeeds(renew.args(["identity", "renew"]).arg(single.keys()));
+        fs::write(single.keys().join("node-1/clients"), "no list of clients at all").unwrap();
+    };
+    let alerts = ["DiskFilling", "CertificateExpires", "IdentityUnusable"];
+    prometheus.expect("quorate-single", &alerts, neglect).await;
+    prometheus.expect("quorate-single", &["DiskFull"], async || leave_free("second", 40)).await;
+}
