@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use quorate_core::snapshot::checked_payload;
-use quorate_node::admin::{ErrorCode, SnapshotInfo, Status};
+use quorate_node::admin::{ErrorBody, ErrorCode, SnapshotInfo, Status};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -174,6 +174,13 @@ async fn confirm_old_node(admin: &str, deadline: Instant) -> Result<(), NodeErro
                 CliError::new(Exit::REFUSED, Slug::NodeTooOld, text).hint("add --stale"),
             ))
         }
+        // Such a node waits for its majority.
+        Err(RequestError::NoAnswer(why)) => Err(NodeError::Refused(ErrorBody {
+            code: Slug::NoLeader.text().to_owned(),
+            message: format!("no majority confirms that its data is current: {why}"),
+            hint: None,
+            leader: None,
+        })),
         listed => listed.map(drop).map_err(try_next),
     }
 }
