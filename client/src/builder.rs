@@ -27,6 +27,7 @@ pub struct ClientBuilder {
     resume: Option<SessionCredentials>,
     transport: Arc<dyn Transport>,
     randomness: Box<dyn Randomness>,
+    events_queued_max: usize,
 }
 
 impl ClientBuilder {
@@ -42,6 +43,7 @@ impl ClientBuilder {
             resume: None,
             transport: Arc::new(ZmqTransport),
             randomness: Box::new(OsRandomness),
+            events_queued_max: crate::events::EVENTS_QUEUED_MAX,
         }
     }
 
@@ -132,6 +134,17 @@ impl ClientBuilder {
         self
     }
 
+    /// Keeps only the newest event for [`Client::events`]. This saves about 100 KiB, which matters in a
+    /// program with thousands of clients.
+    ///
+    /// ```
+    /// let builder = quorate_client::Client::builder(["tcp://10.0.0.1:7400"]).without_event_queue();
+    /// ```
+    pub fn without_event_queue(mut self) -> Self {
+        self.events_queued_max = 1;
+        self
+    }
+
     /// Creates a client without connecting it. Its calls wait for [`Client::connect`].
     ///
     /// ```
@@ -163,7 +176,7 @@ impl ClientBuilder {
             resume: self.resume,
         };
         Ok(Client {
-            task: task::start(config, self.transport, self.randomness),
+            task: task::start(config, self.transport, self.randomness, self.events_queued_max),
             call_timeout: self.call_timeout,
             connect_timeout: self.connect_timeout,
         })

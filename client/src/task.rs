@@ -14,7 +14,6 @@ use tokio::{
 use crate::{
     ClientEvent, ConnectionState, NodeConnection, Randomness, ServerRequest, ServerRequests,
     Topology, Transport, TransportError,
-    events::EVENTS_QUEUED_MAX,
     session::{Session, SessionAction, SessionConfig, SessionCredentials, SessionEvent},
 };
 
@@ -42,8 +41,9 @@ pub(crate) fn start(
     config: SessionConfig,
     transport: Arc<dyn Transport>,
     randomness: Box<dyn Randomness>,
+    events_queued_max: usize,
 ) -> TaskHandle {
-    let events = broadcast::Sender::new(EVENTS_QUEUED_MAX);
+    let events = broadcast::Sender::new(events_queued_max);
     let weak_events = events.downgrade();
     let session = Session::new(config, randomness, events);
     let (calls, queued_calls) = mpsc::channel(CALLS_QUEUED_MAX);

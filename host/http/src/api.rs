@@ -3,6 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Request, State};
@@ -15,19 +16,28 @@ use futures::StreamExt as _;
 use quorate_gateway::client_socket::Caller;
 use quorate_raft::network::tls::Tls;
 use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::{HttpOutcome, HttpRoute, Metrics, Reason, Slug, observe};
+use quorate_zmtp::RateLimit;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 
 use crate::cluster::Cluster;
 use crate::leader_client::LeaderClient;
+use crate::limits::{ApiLimits, Counted};
 use crate::pages::{check_host, check_origin};
-use crate::problem::{Applied, Problem};
-use crate::server::{ByteStream, Handshake, HttpServer, ServerOptions};
+use crate::problem::{Applied, EarlierSender, Problem};
+use crate::server::{
+    ByteStream, ConnectionServer, Handshake, HttpServer, REQUEST_TIME_MAX, ServerOptions, Surplus,
+};
 use crate::streams::Streams;
 use crate::{calls, schema, streams};
 
-/// Most connections at one time. A stream keeps its connection.
-pub const CONNECTIONS_MAX: usize = 512;
+/// Replaces the rest of a request's time when the node stops. The server waits a little longer.
+const STOP_TIME_MAX: Duration = Duration::from_millis(2500);
+/// A connection ends if the client takes no data for this long. Otherwise this node would keep the session
+/// of a dead reader alive for a quarter of an hour.
+#[cfg(target_os = "linux")]
+const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(15);
 /// JSON takes more bytes than the payload, which has at most 1 MiB.
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// Limit of the bodies of all running requests.
@@ -52,7 +62,9 @@ pub struct ApiOptions {
     pub clients: Clients,
     /// Certificate for encrypted connections. `None` for connections without encryption.
     pub tls: Option<watch::Receiver<Tls>>,
-    /// Becomes true when the node stops.
+    pub limits: ApiLimits,
+    pub metrics: Arc<Metrics>,
+    /// Becomes true when the node stops. Streams end then, and requests get a few more seconds.
     pub stopping: watch::Receiver<bool>,
 }
 
@@ -66,6 +78,10 @@ impl std::fmt::Debug for ApiOptions {
 #[derive(Debug)]
 pub struct Api {
     options: ApiOptions,
+    driver: Driver,
+    log_limit: RateLimit,
+    /// Time in which the leader must answer a command or query.
+    pub(crate) answer_time: Duration,
     /// Bytes that the bodies of further requests may have.
     body_bytes: Semaphore,
     started: OnceLock<StartedApi>,
@@ -79,10 +95,17 @@ pub(crate) struct StartedApi {
 }
 
 impl Api {
+    fn new(options: ApiOptions, driver: Driver) -> Self {
+        let (log_limit, body_bytes) =
+            (RateLimit::new(1, driver.now()), Semaphore::new(BODY_BYTES_TOTAL));
+        let answer_time = calls::ANSWER_TIME_MAX;
+        Self { options, driver, log_limit, answer_time, body_bytes, started: OnceLock::new() }
+    }
+
     /// Serves requests from now on. Before, they are answered with status 503.
     pub fn set_started(&self, cluster: Cluster) {
         let leader = LeaderClient::new(cluster.clone());
-        let streams = Streams::new(self.options.stopping.clone());
+        let streams = Streams::new(&cluster, self.options.limits);
         // A node starts once.
         let _ = self.started.set(StartedApi { cluster, leader, streams });
     }
@@ -90,6 +113,59 @@ impl Api {
     /// Returns true if a client still has the rights that it had.
     pub(crate) fn is_current(&self, client: &ApiClient) -> bool {
         (self.options.clients)(client.token.as_deref()) == Ok(client.caller.clone())
+    }
+
+    pub(crate) fn limits(&self) -> ApiLimits {
+        self.options.limits
+    }
+
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.options.metrics
+    }
+
+    pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
+        self.options.stopping.clone()
+    }
+
+    /// Waits for `time`, but at most for `after_stop` once the node stops.
+    pub(crate) async fn after(&self, time: Duration, after_stop: Duration) {
+        let stopped = async {
+            // An error means that the node was dropped.
+            let _ = self.stopping().wait_for(|stopping| *stopping).await;
+            self.driver.sleep(after_stop).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.driver.sleep(time) => {}
+            () = stopped => {}
+        }
+    }
+
+    /// Describes a request that had no effect, and whose time has ended.
+    pub(crate) fn gave_up(&self, reason: &str) -> Problem {
+        if !*self.options.stopping.borrow() {
+            return calls::unavailable(reason);
+        }
+        let detail = format!("{reason}; use another node");
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the node is stopping", detail)
+    }
+
+    /// Counts and logs a request that is refused at a limit, and returns its problem.
+    pub(crate) fn refuse_at_limit(
+        &self,
+        slug: &'static str,
+        title: &'static str,
+        detail: &str,
+    ) -> Problem {
+        self.note_limit(slug, detail);
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, slug, title, detail)
+    }
+
+    fn note_limit(&self, reason: &'static str, detail: &str) {
+        self.metrics().http_requests_refused.get_or_create(&Reason { reason: Slug(reason) }).inc();
+        if let Some(dropped) = self.log_limit.admit(self.driver.now()) {
+            tracing::warn!(reason, dropped, "refused an HTTP request: {detail}");
+        }
     }
 
     pub(crate) fn started(&self) -> Result<&StartedApi, Problem> {
@@ -105,25 +181,56 @@ impl Api {
 /// # Errors
 /// If the address cannot be bound.
 pub async fn serve(options: ApiOptions, driver: Driver) -> io::Result<(HttpServer, Arc<Api>)> {
-    let (address, handshake) = (options.address, ApiHandshake(options.tls.clone()));
-    let body_bytes = Semaphore::new(BODY_BYTES_TOTAL);
-    let api = Arc::new(Api { options, body_bytes, started: OnceLock::new() });
-    let server_options = ServerOptions {
+    let (address, limits) = (options.address, options.limits);
+    let handshake =
+        ApiHandshake { tls: options.tls.clone(), metrics: Arc::clone(&options.metrics) };
+    let api = Arc::new(Api::new(options, driver.clone()));
+    let router = router(Arc::clone(&api));
+    let server = HttpServer::start(address, router, server_options(limits), handshake, driver);
+    Ok((server.await?, api))
+}
+
+/// The API of a simulated node, whose connections are in memory. Cheap to clone.
+#[derive(Clone)]
+pub struct SimulatedApi(ConnectionServer<ApiHandshake>, Arc<Metrics>);
+
+impl SimulatedApi {
+    /// A request gives up after `answer_time`, so that short faults can reach this limit.
+    pub fn new(options: ApiOptions, cluster: Cluster, answer_time: Duration) -> Self {
+        let (driver, metrics) = (cluster.driver.clone(), Arc::clone(&options.metrics));
+        let api = Api { answer_time, ..Api::new(options, driver.clone()) };
+        api.set_started(cluster);
+        let handshake = ApiHandshake { tls: None, metrics: Arc::clone(&metrics) };
+        let (options, stopping) = (server_options(api.limits()), api.stopping());
+        let router = router(Arc::new(api));
+        Self(ConnectionServer::new(router, options, handshake, driver, stopping), metrics)
+    }
+
+    /// Serves a connection until it ends.
+    pub async fn serve(self, stream: Box<dyn ByteStream>) {
+        let counted = Arc::new(Counted::new(&self.1.http_connections));
+        self.0.serve(stream, counted, false).await;
+    }
+}
+
+impl std::fmt::Debug for SimulatedApi {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SimulatedApi").finish_non_exhaustive()
+    }
+}
+
+fn server_options(limits: ApiLimits) -> ServerOptions {
+    ServerOptions {
         name: "HTTP",
-        connections_max: CONNECTIONS_MAX,
+        connections_max: limits.streams + limits.calls,
+        surplus_max: limits.surplus,
         // Many clients can be behind one proxy.
-        connections_per_address: CONNECTIONS_MAX,
+        connections_per_address: usize::MAX,
+        answers_half_closed: true,
         connection_time_max: None,
         slow_paths: &[],
-        timeout: || {
-            let (status, title) = (StatusCode::GATEWAY_TIMEOUT, "the request took too long");
-            let detail = "if it was a command, it may have been applied";
-            Problem::new(status, "timeout", title, detail).applied(Applied::Unknown).into_response()
-        },
-    };
-    let router = router(Arc::clone(&api));
-    let server = HttpServer::start(address, router, server_options, handshake, driver);
-    Ok((server.await?, api))
+        timeout: None,
+    }
 }
 
 fn router(api: Arc<Api>) -> Router {
@@ -135,10 +242,12 @@ fn router(api: Arc<Api>) -> Router {
         .route("/v1/stream", post(streams::open))
         .route("/v1/stream/{name}", post(streams::open))
         .route("/v1/ack", post(streams::acknowledge))
+        .route("/v1/close", post(streams::close))
         .route("/v1/schema", get(schema::schema))
         .route("/openapi.json", get(schema::openapi))
         .fallback(async || {
-            let paths = "the paths are /v1/call, /v1/query, /v1/stream, /v1/ack, /v1/schema and /openapi.json";
+            let paths = "the paths are /v1/call, /v1/query, /v1/stream, /v1/ack, /v1/close, /v1/schema \
+                         and /openapi.json";
             Problem::new(StatusCode::NOT_FOUND, "not-found", "no such path", paths)
         })
         .method_not_allowed_fallback(async || {
@@ -150,28 +259,79 @@ fn router(api: Arc<Api>) -> Router {
         // `limit_bodies` has checked the length.
         .layer(DefaultBodyLimit::disable())
         .layer(middleware::from_fn_with_state(Arc::clone(&api), limit_bodies))
+        .layer(middleware::from_fn_with_state(Arc::clone(&api), limit_time))
         .layer(middleware::from_fn_with_state(Arc::clone(&api), check_sender))
+        .layer(middleware::from_fn(consider_earlier_attempts))
+        .layer(middleware::from_fn_with_state(Arc::clone(&api), measure))
         .with_state(api)
 }
 
 /// Encrypts connections, if there is a certificate. Clients need none.
 #[derive(Clone)]
-struct ApiHandshake(Option<watch::Receiver<Tls>>);
+struct ApiHandshake {
+    tls: Option<watch::Receiver<Tls>>,
+    metrics: Arc<Metrics>,
+}
 
 impl Handshake for ApiHandshake {
-    type Peer = ();
+    type Peer = Arc<Counted>;
 
     async fn accept(
         &self,
         stream: TcpStream,
         _: SocketAddr,
-    ) -> io::Result<(Box<dyn ByteStream>, ())> {
+    ) -> io::Result<(Box<dyn ByteStream>, Arc<Counted>)> {
+        let counted = Arc::new(Counted::new(&self.metrics.http_connections));
         stream.set_nodelay(true)?;
-        let tls = self.0.as_ref().map(|tls| tls.borrow().clone());
+        #[cfg(target_os = "linux")]
+        socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIME_MAX))?;
+        let tls = self.tls.as_ref().map(|tls| tls.borrow().clone());
         Ok(match tls {
-            Some(tls) => (Box::new(tls.accept_anyone(stream).await?), ()),
-            None => (Box::new(stream), ()),
+            Some(tls) => (Box::new(tls.accept_anyone(stream).await?), counted),
+            None => (Box::new(stream), counted),
         })
+    }
+}
+
+/// Returns the part of the path after `/v1/`, if it names a route that has metrics of its own.
+fn route(request: &Request) -> &'static str {
+    let name = request.uri().path().strip_prefix("/v1/").and_then(|path| path.split('/').next());
+    let routes = ["call", "query", "stream", "ack", "close"];
+    routes.into_iter().find(|route| Some(*route) == name).unwrap_or("other")
+}
+
+async fn measure(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+    let (route, began) = (Slug(route(&request)), api.driver.now());
+    let response = next.run(request).await;
+    let (metrics, status) = (api.metrics(), response.status().as_u16());
+    metrics.http_requests.get_or_create(&HttpOutcome { route, status }).inc();
+    let elapsed = api.driver.now().saturating_duration_since(began);
+    observe(&metrics.http_request_duration.get_or_create(&HttpRoute { route }), elapsed);
+    response
+}
+
+/// Corrects `applied` in every problem of a command whose client has sent an idempotency key. The request
+/// may be a repeat.
+async fn consider_earlier_attempts(request: Request, next: Next) -> Response {
+    let has_key = route(&request) == "call" && request.headers().contains_key(calls::KEY_HEADER);
+    let mut response = next.run(request).await;
+    if has_key && let Some(problem) = response.extensions_mut().remove::<Problem>() {
+        let problem = problem.after_earlier_attempts(EarlierSender::Client);
+        *response.body_mut() = problem.into_response().into_body();
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+    }
+    response
+}
+
+async fn limit_time(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+    tokio::select! {
+        biased;
+        response = next.run(request) => response,
+        () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => {
+            let (status, title) = (StatusCode::GATEWAY_TIMEOUT, "the request took too long");
+            let detail = "if it was a command, it may have been applied";
+            Problem::new(status, "timeout", title, detail).applied(Applied::Unknown).into_response()
+        }
     }
 }
 
@@ -186,6 +346,24 @@ pub(crate) struct ApiClient {
 impl ApiClient {
     pub(crate) fn name(&self) -> Option<&str> {
         self.caller.as_ref().map(|caller| caller.name.as_str())
+    }
+
+    /// Fails if the client may not create a session with `capabilities`, or continue that of `claim`. The
+    /// leader cannot check this, because it sees the key of this node.
+    pub(crate) fn require_session(
+        &self,
+        cluster: &Cluster,
+        claim: Option<quorate_protocol::v2::SessionClaim>,
+        capabilities: &[(&str, &str)],
+    ) -> Result<(), Problem> {
+        let Some(caller) = &self.caller else { return Ok(()) };
+        let checked = match claim {
+            Some(claim) => caller
+                .check_existing_session(&*cluster.state.view(), claim.session)
+                .map_err(|fault| calls::unavailable(&fault.to_string()))?,
+            None => caller.check_session(capabilities.iter().map(|(name, _)| *name)),
+        };
+        checked.map_err(|reason| calls::not_allowed(&reason))
     }
 
     /// Fails if the client lacks a right.
@@ -219,7 +397,7 @@ async fn pass_on(
 }
 
 /// Receives the body of a request. Refuses the request if the bodies of all requests need too much
-/// memory.
+/// memory, or if its connection is one too many.
 async fn limit_bodies(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
     let mut frames = body.into_data_stream();
@@ -236,9 +414,20 @@ async fn limit_bodies(State(api): State<Arc<Api>>, request: Request, next: Next)
         }
         match api.body_bytes.try_acquire_many(frame.len() as u32) {
             Ok(bytes) => reserved.push(bytes),
-            Err(_) => return calls::unavailable("other requests need the memory").into_response(),
+            Err(_) => {
+                let detail = "other requests need the memory";
+                api.note_limit("too-many-bytes", detail);
+                return calls::unavailable(detail).into_response();
+            }
         }
         body.extend_from_slice(&frame);
+    }
+    // Only now, because closing a connection with unread bytes can destroy the response.
+    if parts.extensions.get::<Surplus>().is_some() {
+        let ApiLimits { streams, calls, .. } = api.limits();
+        let detail = format!("this node has {} connections already", streams + calls);
+        let title = "the node has too many connections";
+        return api.refuse_at_limit("too-many-connections", title, &detail).into_response();
     }
     next.run(Request::from_parts(parts, Body::from(body))).await
 }
@@ -328,18 +517,89 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn bodies_of_all_requests_are_limited() {
-        let (_stop, stopping) = watch::channel(false);
+    const PAGE: &str = "https://shop.example";
+
+    /// Starts the API of a node that has not started. It stops when the sender is dropped.
+    async fn start(limits: ApiLimits) -> (HttpServer, Arc<Api>, watch::Sender<bool>) {
+        let (stop, stopping) = watch::channel(false);
         let options = ApiOptions {
             address: ([127, 0, 0, 1], 0).into(),
             own_name: "localhost".to_owned(),
-            origins: Vec::new(),
+            origins: vec![PAGE.to_owned()],
             clients: Arc::new(|_| Ok(None)),
             tls: None,
+            limits,
+            metrics: Arc::default(),
             stopping,
         };
-        let (server, _api) = serve(options, Driver::node().unwrap()).await.unwrap();
+        let (server, api) = serve(options, Driver::node().unwrap()).await.unwrap();
+        (server, api, stop)
+    }
+
+    /// Sends the head of a request, closes the sending side, and returns the response.
+    async fn post(server: &HttpServer, path: &str, headers: &str) -> String {
+        let mut stream = TcpStream::connect(server.address()).await.unwrap();
+        let head = format!("POST {path} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n");
+        stream.write_all(head.as_bytes()).await.unwrap();
+        stream.shutdown().await.unwrap();
+        response(stream).await
+    }
+
+    async fn response(mut stream: TcpStream) -> String {
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
+    }
+
+    #[tokio::test]
+    async fn command_with_a_key_may_have_been_applied_before() {
+        let (server, _api, _stop) = start(ApiLimits::new(1)).await;
+        let (unknown, no) =
+            (r#""applied":"unknown","attempt":"not-applied"}"#, r#""applied":"no"}"#);
+        for (path, headers, end) in [
+            ("/v1/call/add", "idempotency-key: k\r\n", unknown),
+            ("/v1/call/%ff", "idempotency-key: k\r\n", unknown),
+            ("/v1/call/add", "idempotency-key: k\r\norigin: https://other.example\r\n", unknown),
+            ("/v1/call/add", "", no),
+            ("/v1/call/%ff", "", no),
+            ("/v1/query/get", "idempotency-key: k\r\n", no),
+        ] {
+            let response = post(&server, path, headers).await;
+            assert!(response.ends_with(end), "{path} {headers}: {response}");
+            assert!(response.contains("application/problem+json"), "{response}");
+        }
+    }
+
+    #[tokio::test]
+    async fn connection_beyond_the_limit_gets_an_answer() {
+        let (server, api, _stop) = start(ApiLimits { calls: 1, ..ApiLimits::new(1) }).await;
+        let connect = || TcpStream::connect(server.address());
+        let _idle = (connect().await.unwrap(), connect().await.unwrap());
+        let response = post(&server, "/v1/call/add", "").await;
+        assert!(
+            response.contains("503") && response.contains("too-many-connections"),
+            "{response}"
+        );
+        let counted = "quorate_http_requests_refused_total{reason=\"too-many-connections\"} 1";
+        assert!(api.metrics().encode().contains(counted));
+    }
+
+    #[tokio::test]
+    async fn page_can_read_the_timeout_of_a_stopping_node() {
+        let (server, _api, stop) = start(ApiLimits::new(1)).await;
+        let mut stream = TcpStream::connect(server.address()).await.unwrap();
+        // The body never comes.
+        let head = format!("POST /v1/call HTTP/1.1\r\norigin: {PAGE}\r\ncontent-length: 1\r\n\r\n");
+        stream.write_all(head.as_bytes()).await.unwrap();
+        stop.send_replace(true);
+        let (response, ()) = tokio::join!(response(stream), server.shutdown());
+        assert!(response.starts_with("HTTP/1.1 504"), "{response}");
+        assert!(response.contains(&format!("access-control-allow-origin: {PAGE}")), "{response}");
+    }
+
+    #[tokio::test]
+    async fn bodies_of_all_requests_are_limited() {
+        let (server, _api, _stop) = start(ApiLimits::new(1)).await;
         let request = || async {
             let mut stream = TcpStream::connect(server.address()).await.unwrap();
             let head = format!(

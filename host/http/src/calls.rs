@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{FromRequestParts, Path, RawQuery, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use quorate_core::module::{ModuleHash, Trap};
@@ -19,33 +20,48 @@ use quorate_runtime::drive::Driver;
 use crate::api::{Api, ApiClient, StartedApi};
 use crate::cluster::Cluster;
 use crate::hex::{hex, unhex};
-use crate::leader_client::{EncodeError, LeaderAnswer, Message, RequestError};
-use crate::payloads::RequestJson;
-use crate::problem::{Applied, Problem};
+use crate::leader_client::{Attempts, LeaderAnswer, Message, RequestError};
+use crate::payloads::{EncodeError, RequestJson};
+use crate::problem::{Applied, EarlierSender, Problem};
 
 /// Time in which the leader must answer.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
-const KEY_HEADER: &str = "idempotency-key";
+pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+/// Replaces the rest of [`ANSWER_TIME_MAX`] when the node stops.
+const STOP_TIME_MAX: Duration = Duration::from_secs(2);
+pub(crate) const KEY_HEADER: &str = "idempotency-key";
 const KEY_BYTES_MAX: usize = 255;
 /// Beginning of the keys that a node makes for commands without one.
 const MADE_KEY_PREFIX: &str = "quorate-";
 pub(crate) const SESSION_HEADER: &str = "quorate-session";
 
+/// The name of a command or query in the path, if it has one.
+pub(crate) struct NameInPath(pub(crate) Option<String>);
+
+impl<S: Send + Sync> FromRequestParts<S> for NameInPath {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let path = Option::<Path<String>>::from_request_parts(parts, state).await;
+        let path = path.map_err(|_| Problem::invalid("the name in the path is not UTF-8"))?;
+        Ok(Self(path.map(|Path(name)| name)))
+    }
+}
+
 /// Runs a command.
 pub(crate) async fn call(
     State(api): State<Arc<Api>>,
     Extension(client): Extension<ApiClient>,
-    name: Option<Path<String>>,
+    NameInPath(name): NameInPath,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Problem> {
     client.require(|caller| caller.may_command)?;
     let StartedApi { cluster, leader, .. } = api.started()?;
-    let request = read_request(PayloadKind::Command, name, &body)?;
+    let request = RequestJson::read(PayloadKind::Command, name, &body)?;
     let key = IdempotencyKey::read(&headers, &cluster.driver)?;
     let session = read_session(&headers)?;
     let fingerprint = half_hash(request.json.as_bytes());
-    let (lifetime, key_hash) = (key.lifetime, half_hash(key.text.as_bytes()));
+    let (lifetime, key_hash) = (key.lifetime, key.hash);
     let make_message = move |module: ModuleHash, payload| -> Message {
         Box::new(move |correlation| ClientMessage::KeyedCommand {
             correlation,
@@ -57,22 +73,35 @@ pub(crate) async fn call(
             payload,
         })
     };
-    let deadline = cluster.driver.now() + ANSWER_TIME_MAX;
-    let answered = leader.request(client.name(), deadline, &request, make_message).await;
-    let LeaderAnswer { index, outcome } = answered.map_err(|error| match error {
-        RequestError::Refused(problem) => problem,
-        RequestError::NoAnswer { may_be_applied: true, reason } => {
+    let expired = api.after(api.answer_time, STOP_TIME_MAX);
+    let Attempts { result, is_one_lost } =
+        leader.request(client.name(), expired, &request, make_message).await;
+    let result = match result {
+        Ok(LeaderAnswer { index, outcome }) => {
+            // Only these outcomes come from a look at the idempotency key.
+            if index > 0 || outcome == Outcome::Conflict {
+                let payload = success(cluster, outcome).await;
+                payload.map(|payload| (index, payload)).map_err(Problem::covering_all_attempts)
+            } else {
+                success(cluster, outcome).await.map(|payload| (index, payload))
+            }
+        }
+        Err(RequestError::Refused(problem)) => Err(problem),
+        Err(RequestError::NoAnswer(reason)) if is_one_lost => {
             let title = "the command may have been applied";
             let detail = format!(
                 "{reason}; send the command again with this Idempotency-Key to learn its outcome"
             );
-            Problem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", title, detail)
-                .applied(Applied::Unknown)
-                .key(&key.text)
+            Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", title, detail))
         }
-        RequestError::NoAnswer { reason, .. } => unavailable(&reason),
+        Err(RequestError::NoAnswer(reason)) => Err(api.gave_up(&reason)),
+    };
+    let (index, payload) = result.map_err(|mut problem| {
+        if is_one_lost {
+            problem = problem.after_earlier_attempts(EarlierSender::Node);
+        }
+        if problem.is_outcome_unknown() { problem.key(&key.text) } else { problem }
     })?;
-    let payload = success(cluster, outcome).await?;
     match cluster.decode(PayloadKind::Response, payload, Some(index)).await {
         Ok(json) => Ok(answer(cluster, index, json)),
         Err(error) => {
@@ -87,15 +116,15 @@ pub(crate) async fn call(
 pub(crate) async fn query(
     State(api): State<Arc<Api>>,
     Extension(client): Extension<ApiClient>,
-    name: Option<Path<String>>,
+    NameInPath(name): NameInPath,
     RawQuery(params): RawQuery,
     body: Bytes,
 ) -> Result<Response, Problem> {
     client.require(|caller| caller.may_query)?;
     let StartedApi { cluster, leader, .. } = api.started()?;
-    let request = read_request(PayloadKind::Query, name, &body)?;
+    let request = RequestJson::read(PayloadKind::Query, name, &body)?;
     let is_stale = match params.as_deref() {
-        None | Some("") => false,
+        None | Some("" | "stale=false") => false,
         Some("stale" | "stale=true") => true,
         Some(other) => {
             return Err(Problem::invalid(format!("`?{other}` is unknown; there is `?stale`")));
@@ -105,21 +134,19 @@ pub(crate) async fn query(
         match cluster.encode(&request).await {
             Ok((_, payload)) => Ok(stale_answer(cluster, &client, payload).await),
             Err(EncodeError::Refused(problem)) => Err(RequestError::Refused(problem)),
-            Err(EncodeError::NotNow(reason)) => {
-                Err(RequestError::NoAnswer { may_be_applied: false, reason })
-            }
+            Err(EncodeError::NotNow(reason)) => Err(RequestError::NoAnswer(reason)),
         }
     } else {
         let make_message = |_, payload| -> Message {
             let consistency = Consistency::Linearizable;
             Box::new(move |correlation| ClientMessage::Query { correlation, consistency, payload })
         };
-        let deadline = cluster.driver.now() + ANSWER_TIME_MAX;
-        leader.request(client.name(), deadline, &request, make_message).await
+        let expired = api.after(api.answer_time, STOP_TIME_MAX);
+        leader.request(client.name(), expired, &request, make_message).await.result
     };
     let LeaderAnswer { index, outcome } = result.map_err(|error| match error {
-        RequestError::Refused(problem) => problem.applied(Applied::No),
-        RequestError::NoAnswer { reason, .. } => unavailable(&reason),
+        RequestError::Refused(problem) => problem,
+        RequestError::NoAnswer(reason) => api.gave_up(&reason),
     })?;
     let payload = success(cluster, outcome).await?;
     let json = cluster.decode(PayloadKind::Answer, payload, Some(index)).await;
@@ -137,14 +164,6 @@ async fn stale_answer(cluster: &Cluster, client: &ApiClient, payload: Vec<u8>) -
     let (queries, client) = (cluster.queries.clone(), client.name().map(str::to_owned));
     let run = move || queries.over(&view, index, 0).answer(None, client, &payload);
     LeaderAnswer { index, outcome: cluster.driver.blocking(run).await }
-}
-
-pub(crate) fn read_request(
-    kind: PayloadKind,
-    name: Option<Path<String>>,
-    body: &[u8],
-) -> Result<RequestJson, Problem> {
-    RequestJson::read(kind, name.map(|Path(name)| name), body)
 }
 
 pub(crate) fn too_large(detail: String) -> Problem {
@@ -193,6 +212,15 @@ pub(crate) async fn success(cluster: &Cluster, outcome: Outcome) -> Result<Vec<u
         Outcome::Forbidden => not_allowed("the client has no right to do this"),
         Outcome::NoModule => unavailable("the cluster has no module yet"),
         Outcome::Overloaded { .. } => unavailable("the node is busy"),
+        Outcome::TooManyKeys { .. } => {
+            unavailable("the cluster has no room for more idempotency keys")
+        }
+        Outcome::DiskFull { .. } => {
+            let (status, title) = (StatusCode::SERVICE_UNAVAILABLE, "the disks are nearly full");
+            let detail = "the cluster takes no command that needs more space; `quorate cluster status` \
+                          names the nodes";
+            Problem::new(status, "disk-full", title, detail)
+        }
         other => {
             let status = StatusCode::INTERNAL_SERVER_ERROR;
             let title = "the cluster gave an unexpected answer";
@@ -224,7 +252,9 @@ fn answer(cluster: &Cluster, index: u64, mut json: String) -> Response {
 }
 
 struct IdempotencyKey {
+    /// The value of the header.
     text: String,
+    hash: [u8; 16],
     lifetime: KeyLifetime,
 }
 
@@ -234,18 +264,23 @@ impl IdempotencyKey {
     fn read(headers: &HeaderMap, driver: &Driver) -> Result<Self, Problem> {
         let Some(header) = headers.get(KEY_HEADER) else {
             let text = format!("{MADE_KEY_PREFIX}{}", hex(&driver.random::<16>()));
-            return Ok(Self { text, lifetime: KeyLifetime::Minutes });
+            return Self::parse(&text);
         };
-        let text = header.to_str().unwrap_or_default();
-        if text.is_empty() || text.len() > KEY_BYTES_MAX {
+        Self::parse(header.to_str().unwrap_or_default())
+    }
+
+    fn parse(text: &str) -> Result<Self, Problem> {
+        // The IETF's draft of the header puts the key in quotes.
+        let key = text.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(text);
+        if key.is_empty() || key.len() > KEY_BYTES_MAX {
             let detail =
                 format!("Idempotency-Key is not a text of 1 to {KEY_BYTES_MAX} characters");
             return Err(Problem::invalid(detail));
         }
         // The client repeats a command with the key that this or another node has made.
-        let is_made = text.starts_with(MADE_KEY_PREFIX);
+        let is_made = key.starts_with(MADE_KEY_PREFIX);
         let lifetime = if is_made { KeyLifetime::Minutes } else { KeyLifetime::Hours };
-        Ok(Self { text: text.to_owned(), lifetime })
+        Ok(Self { text: text.to_owned(), hash: half_hash(key.as_bytes()), lifetime })
     }
 }
 

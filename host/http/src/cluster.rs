@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_client::curve::SecretKey;
@@ -12,6 +13,9 @@ use quorate_raft::Consensus;
 use quorate_raft::machine::ApplyStatus;
 use quorate_runtime::drive::Driver;
 use quorate_storage::state::{AppliedView, StateStore};
+
+/// A follower that has heard nothing from a leader for longer may have missed an activation.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// Returns the key of the cluster, which changes when an operator replaces it.
 pub type ClusterKey = Arc<dyn Fn() -> Option<SecretKey> + Send + Sync>;
@@ -27,6 +31,8 @@ pub struct Cluster {
     pub apply_status: Arc<ApplyStatus>,
     /// `None` if connections are not encrypted.
     pub key: Option<ClusterKey>,
+    /// Replaces the network in a simulation.
+    pub transport: Option<Arc<dyn Transport>>,
 }
 
 impl fmt::Debug for Cluster {
@@ -43,6 +49,25 @@ impl Cluster {
         self.state.view()
     }
 
+    /// Waits until this node has applied the entry at `index`. Cancel-safe.
+    pub(crate) async fn wait_until_applied(&self, index: u64) {
+        // The sender lives as long as `self`.
+        let _ = self.apply_status.applied().wait_for(|applied| *applied >= index).await;
+    }
+
+    /// Waits until this node has the same active module as the leader. Returns false if it cannot know,
+    /// because it has not heard from a leader lately. Cancel-safe.
+    pub(crate) async fn catch_up(&self) -> bool {
+        if self.consensus.leadership().is_leader {
+            return self.consensus.read_index().await.is_ok();
+        }
+        let heard = self.apply_status.index_with_leaders_module();
+        let heard = heard.filter(|(_, at)| self.driver.now() < *at + SILENCE_MAX);
+        let Some((index, _)) = heard else { return false };
+        self.wait_until_applied(index).await;
+        true
+    }
+
     /// Returns the client address of the leader, if this node knows it.
     pub(crate) fn leader(&self) -> Option<String> {
         let leader = self.consensus.leadership().leader?;
@@ -54,17 +79,43 @@ impl Cluster {
         self.consensus.members().into_values().map(|member| member.client).collect()
     }
 
-    /// Returns a transport for connections on which this node acts for a client. `client` is the name
-    /// of the client, if it has one.
-    pub(crate) fn transport(&self, client: Option<&str>) -> ActingTransport {
-        ActingTransport { key: self.key.clone(), client: client.unwrap_or_default().to_owned() }
+    /// Returns the transport for all connections of this node to the client ports of the cluster.
+    pub(crate) fn node_transport(&self) -> Arc<dyn Transport> {
+        self.transport.clone().unwrap_or_else(|| Arc::new(NodeTransport(self.key.clone())))
+    }
+
+    /// Returns a transport on whose connections this node acts for a client. `client` is the name of the
+    /// client, if it has one.
+    pub(crate) fn acting_for(
+        &self,
+        client: Option<&str>,
+        transport: Arc<dyn Transport>,
+    ) -> ActingTransport {
+        // Without encryption, clients have no names.
+        let client = self.key.as_ref().map(|_| client.unwrap_or_default().to_owned());
+        ActingTransport { transport, client }
+    }
+}
+
+/// Opens connections with the key of the cluster, if there is one.
+struct NodeTransport(Option<ClusterKey>);
+
+impl Transport for NodeTransport {
+    fn connect(
+        &self,
+        endpoint: String,
+    ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
+        match self.0.as_ref().and_then(|key| key()) {
+            Some(key) => CurveTransport::new(key.public_key(), key).connect(endpoint),
+            None => PlainTransport.connect(endpoint),
+        }
     }
 }
 
 /// Opens connections on which a node acts for a client.
 pub(crate) struct ActingTransport {
-    key: Option<ClusterKey>,
-    client: String,
+    transport: Arc<dyn Transport>,
+    client: Option<String>,
 }
 
 impl Transport for ActingTransport {
@@ -72,15 +123,11 @@ impl Transport for ActingTransport {
         &self,
         endpoint: String,
     ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
-        // Without encryption, clients have no names.
-        let Some(key) = self.key.as_ref().and_then(|key| key()) else {
-            return PlainTransport.connect(endpoint);
-        };
-        let connecting = CurveTransport::new(key.public_key(), key).connect(endpoint);
-        let act_for = ClientMessage::ActFor { client: self.client.clone() }.encode();
+        let connecting = self.transport.connect(endpoint);
+        let act_for = self.client.clone().map(|client| ClientMessage::ActFor { client }.encode());
         Box::pin(async move {
             let connection = connecting.await?;
-            if let Ok(frame) = act_for {
+            if let Some(Ok(frame)) = act_for {
                 // If the connection has ended already, the next message fails.
                 let _ = connection.outgoing.send(frame).await;
             }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use quorate_client::{NodeConnection, Transport as _};
 use quorate_core::module::ModuleHash;
+use quorate_engine::PayloadKind;
 use quorate_protocol::v2::{ClientMessage, Outcome, Revision, ServerMessage};
-use quorate_runtime::drive::{Driver, Instant};
+use quorate_runtime::drive::Driver;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout_at;
 
 use crate::cluster::Cluster;
-use crate::payloads::RequestJson;
-use crate::problem::{Applied, Problem};
+use crate::payloads::{EncodeError, RequestJson};
+use crate::problem::Problem;
 
 /// Pauses before a request is sent again.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -21,6 +21,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// A leader that does not answer for so long may be dead.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
+const SILENT: &str = "the leader does not answer";
+pub(crate) const BEHIND: &str = "this node is behind the leader";
 
 /// Answer of the leader.
 #[derive(Debug)]
@@ -34,24 +36,29 @@ pub(crate) struct LeaderAnswer {
 /// The leader has not answered.
 #[derive(Debug)]
 pub(crate) enum RequestError {
-    /// No attempt succeeded before the deadline.
-    NoAnswer {
-        /// A leader may have executed the command.
-        may_be_applied: bool,
-        /// Reason of the last failure.
-        reason: String,
-    },
+    /// No attempt succeeded in time. Has the reason of the last failure.
+    NoAnswer(String),
     /// The request is wrong.
     Refused(Problem),
 }
 
-/// A request cannot be encoded.
+/// The result of all attempts to send a request.
 #[derive(Debug)]
-pub(crate) enum EncodeError {
-    /// Try again later.
-    NotNow(String),
-    /// The request is wrong.
-    Refused(Problem),
+pub(crate) struct Attempts {
+    pub(crate) result: Result<LeaderAnswer, RequestError>,
+    /// A leader may have executed an attempt whose outcome is not in `result`.
+    pub(crate) is_one_lost: bool,
+}
+
+/// The state of a request, for the case that its time ends.
+#[derive(Default)]
+struct Progress {
+    /// An earlier attempt may have been executed.
+    is_one_lost: bool,
+    /// The present attempt may have been executed.
+    is_sent: bool,
+    /// The last failure, or the step that the request waits for.
+    reason: String,
 }
 
 #[derive(Debug)]
@@ -59,6 +66,8 @@ pub(crate) struct LeaderClient {
     cluster: Cluster,
     /// By the address of the node and the name of the client.
     connections: Mutex<BTreeMap<(String, String), Arc<Connection>>>,
+    /// Keeps the requests that wait for a new leader from opening a connection each.
+    connecting: tokio::sync::Mutex<()>,
 }
 
 /// Another attempt may succeed.
@@ -81,48 +90,66 @@ impl FailedAttempt {
 
 impl LeaderClient {
     pub(crate) fn new(cluster: Cluster) -> Self {
-        Self { cluster, connections: Mutex::default() }
+        Self { cluster, connections: Mutex::default(), connecting: tokio::sync::Mutex::default() }
     }
 
-    /// Sends a request until the leader gives an outcome that will not change. Encodes it again for each
-    /// attempt, because the active module may have changed. `make_message` gets the hash of this module and
-    /// the payload.
+    /// Sends a request until the leader gives an outcome that will not change soon, or until `expired`
+    /// completes. Encodes it again for each attempt, because the active module may have changed.
+    /// `make_message` gets the hash of this module and the payload.
+    ///
+    /// This node has applied the entry of the answer, so it has the module that can decode it.
     pub(crate) async fn request(
         &self,
         client: Option<&str>,
-        deadline: Instant,
+        expired: impl Future<Output = ()>,
         request: &RequestJson,
         make_message: impl Fn(ModuleHash, Vec<u8>) -> Message + Send + Sync,
-    ) -> Result<LeaderAnswer, RequestError> {
-        let driver = &self.cluster.driver;
-        let mut may_be_applied = false;
+    ) -> Attempts {
+        let mut progress = Progress { reason: BEHIND.to_owned(), ..Progress::default() };
+        let result = tokio::select! {
+            biased;
+            result = self.repeat(client, request, &make_message, &mut progress) => Some(result),
+            () = expired => None,
+        };
+        let Progress { is_one_lost, is_sent, reason } = progress;
+        match result {
+            Some(result) => Attempts { result: result.map_err(RequestError::Refused), is_one_lost },
+            None => {
+                let result = Err(RequestError::NoAnswer(reason));
+                Attempts { result, is_one_lost: is_one_lost || is_sent }
+            }
+        }
+    }
+
+    async fn repeat(
+        &self,
+        client: Option<&str>,
+        request: &RequestJson,
+        make_message: &(impl Fn(ModuleHash, Vec<u8>) -> Message + Send + Sync),
+        progress: &mut Progress,
+    ) -> Result<LeaderAnswer, Problem> {
         let mut pause = PAUSE_MIN;
         loop {
-            let attempt = async {
-                match self.cluster.encode(request).await {
-                    Ok((module, payload)) => {
-                        Ok(self.attempt(client, make_message(module, payload)).await)
+            let failure = match self.cluster.encode_for_leader(request).await {
+                Ok((module, payload)) => {
+                    match self.attempt(client, make_message(module, payload), progress).await {
+                        // The cluster refuses a command for another module, but a query names none.
+                        Ok(LeaderAnswer { index: index @ 1.., .. })
+                            if request.kind == PayloadKind::Query
+                                && !self.cluster.was_active(module, index) =>
+                        {
+                            FailedAttempt::not_sent("the module has changed")
+                        }
+                        Ok(answer) => return Ok(answer),
+                        Err(failure) => failure,
                     }
-                    Err(EncodeError::NotNow(reason)) => Ok(Err(FailedAttempt::not_sent(reason))),
-                    Err(EncodeError::Refused(problem)) => Err(problem),
                 }
+                Err(EncodeError::NotNow(reason)) => FailedAttempt::not_sent(reason),
+                Err(EncodeError::Refused(problem)) => return Err(problem),
             };
-            let failure = match timeout_at(deadline, attempt).await {
-                Ok(Ok(Ok(answer))) => return Ok(answer),
-                Ok(Ok(Err(failure))) => failure,
-                Ok(Err(problem)) if may_be_applied => {
-                    return Err(RequestError::Refused(problem.applied(Applied::Unknown)));
-                }
-                Ok(Err(problem)) => return Err(RequestError::Refused(problem)),
-                // The attempt may have been sent.
-                Err(_) => FailedAttempt::lost("the leader does not answer"),
-            };
-            may_be_applied |= failure.may_be_applied;
-            let next = pause.max(failure.pause);
-            if driver.now() + next >= deadline {
-                return Err(RequestError::NoAnswer { may_be_applied, reason: failure.reason });
-            }
-            driver.sleep(next).await;
+            let is_one_lost = progress.is_one_lost || failure.may_be_applied;
+            *progress = Progress { is_one_lost, is_sent: false, reason: failure.reason };
+            self.cluster.driver.sleep(pause.max(failure.pause)).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
@@ -131,17 +158,27 @@ impl LeaderClient {
         &self,
         client: Option<&str>,
         message: Message,
+        progress: &mut Progress,
     ) -> Result<LeaderAnswer, FailedAttempt> {
+        let driver = &self.cluster.driver;
         let leader = self.cluster.leader();
         let leader = leader.ok_or_else(|| FailedAttempt::not_sent("the cluster has no leader"))?;
-        let connection = self.connection(leader, client).await?;
-        let answer = connection.ask(message);
+        let connection = tokio::select! {
+            biased;
+            connection = self.connection(leader, client) => connection?,
+            () = driver.sleep(CONNECT_TIME_MAX) => {
+                return Err(FailedAttempt::not_sent("cannot connect to the leader"));
+            }
+        };
+        progress.is_sent = true;
+        SILENT.clone_into(&mut progress.reason);
         let answer = tokio::select! {
-            answer = answer => answer?,
-            () = self.cluster.driver.sleep(ANSWER_TIME_MAX) => {
+            biased;
+            answer = connection.ask(message) => answer?,
+            () = driver.sleep(ANSWER_TIME_MAX) => {
                 // Use another connection for the next attempt.
                 connection.waiting().end();
-                return Err(FailedAttempt::lost("the leader does not answer"));
+                return Err(FailedAttempt::lost(SILENT));
             }
         };
         let retry = |reason: &str, pause_ms: u32| {
@@ -151,13 +188,14 @@ impl LeaderClient {
         match answer.outcome {
             Outcome::NotLeader { .. } => retry("the leader changes", 0),
             Outcome::Overloaded { retry_after_ms } => retry("the cluster is busy", retry_after_ms),
-            Outcome::DiskFull { retry_after_ms } => {
-                retry("the disks are nearly full", retry_after_ms)
-            }
             Outcome::Migrating => retry("a migration is changing the data", 100),
             Outcome::NoModule => retry("the cluster has no module yet", 100),
             Outcome::Unknown => Err(FailedAttempt::lost("the leader changed during the command")),
-            _ => Ok(answer),
+            _ => {
+                BEHIND.clone_into(&mut progress.reason);
+                self.cluster.wait_until_applied(answer.index).await;
+                Ok(answer)
+            }
         }
     }
 
@@ -167,20 +205,23 @@ impl LeaderClient {
         client: Option<&str>,
     ) -> Result<Arc<Connection>, FailedAttempt> {
         let key = (leader.clone(), client.unwrap_or_default().to_owned());
-        {
+        let existing = || {
             let mut connections = self.connections();
             connections.retain(|_, connection| !connection.waiting().has_ended);
-            if let Some(connection) = connections.get(&key) {
-                return Ok(Arc::clone(connection));
-            }
-        }
-        let connecting = self.cluster.transport(client).connect(leader);
-        let connection = tokio::select! {
-            connection = connecting => connection.map_err(FailedAttempt::not_sent)?,
-            () = self.cluster.driver.sleep(CONNECT_TIME_MAX) => {
-                return Err(FailedAttempt::not_sent("cannot connect to the leader"));
-            }
+            connections.get(&key).cloned()
         };
+        if let Some(connection) = existing() {
+            return Ok(connection);
+        }
+        let _connecting = self.connecting.lock().await;
+        if let Some(connection) = existing() {
+            return Ok(connection);
+        }
+        if self.cluster.leader().as_ref() != Some(&leader) {
+            return Err(FailedAttempt::not_sent("the leader changes"));
+        }
+        let transport = self.cluster.acting_for(client, self.cluster.node_transport());
+        let connection = transport.connect(leader).await.map_err(FailedAttempt::not_sent)?;
         let announcement = Revision::NEWEST.announcement().encode();
         let sent = connection.outgoing.send(announcement.map_err(FailedAttempt::not_sent)?).await;
         sent.map_err(|_| FailedAttempt::not_sent("the connection to the leader has ended"))?;

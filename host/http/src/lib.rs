@@ -10,13 +10,16 @@ mod calls;
 mod cluster;
 pub mod hex;
 mod leader_client;
+mod limits;
 pub mod pages;
 mod payloads;
 mod problem;
 mod schema;
 pub mod server;
+mod shared_connections;
 mod streams;
 
-pub use api::{Api, ApiOptions, CONNECTIONS_MAX, Clients, serve};
+pub use api::{Api, ApiOptions, Clients, SimulatedApi, serve};
 pub use cluster::{Cluster, ClusterKey};
+pub use limits::ApiLimits;
 pub use schema::stored_schema;

@@ -1,12 +1,13 @@
 //! Converts between the JSON of clients and the payloads of the module. The active module does the work.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use quorate_core::module::ModuleHash;
-use quorate_core::query;
 use quorate_core::state::StateView;
+use quorate_core::{query, stored_modules};
 use quorate_engine::PayloadKind;
 use quorate_gateway::query_runner::ConversionError;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
@@ -14,11 +15,21 @@ use serde_json::value::RawValue;
 
 use crate::calls::too_large;
 use crate::cluster::Cluster;
-use crate::leader_client::EncodeError;
 use crate::problem::Problem;
 
 /// Pause before a busy node is asked again for the JSON of a payload.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
+/// An error names at most so many fields within each other.
+const FIELD_DEPTH_MAX: usize = 16;
+
+/// A request cannot be encoded.
+#[derive(Debug)]
+pub(crate) enum EncodeError {
+    /// Try again later.
+    NotNow(String),
+    /// The request is wrong.
+    Refused(Problem),
+}
 
 /// JSON of a command or query.
 #[derive(Debug, Clone)]
@@ -27,6 +38,8 @@ pub(crate) struct RequestJson {
     /// Name from the path, if it has one.
     pub(crate) name: Option<String>,
     pub(crate) json: Arc<str>,
+    /// Another spelling of a request without fields. Modules take either `"name"` or `{"name":{}}`.
+    other_json: Option<String>,
 }
 
 impl RequestJson {
@@ -36,6 +49,7 @@ impl RequestJson {
         name: Option<String>,
         body: &[u8],
     ) -> Result<Self, Problem> {
+        let body = quorate_protocol::text::without_byte_order_mark(body);
         let fields = if body.is_empty() {
             None
         } else {
@@ -43,28 +57,69 @@ impl RequestJson {
                 .map_err(|error| Problem::invalid(format!("the body is not JSON: {error}")))?;
             Some(json.get())
         };
-        let json = match (&name, fields) {
+        let spell = |fields: Option<&str>| match (&name, fields) {
             (None, fields) => fields.unwrap_or("null").to_owned(),
             (Some(name), None) => serde_json::Value::from(name.as_str()).to_string(),
             (Some(name), Some(fields)) => {
                 format!("{{{}:{fields}}}", serde_json::Value::from(name.as_str()))
             }
         };
-        Ok(Self { kind, name, json: json.into() })
+        let inner = fields.and_then(|fields| fields.strip_prefix('{')?.strip_suffix('}'));
+        let other_json = match fields {
+            None => name.is_some().then(|| spell(Some("{}"))),
+            Some(_) => inner.is_some_and(|inner| inner.trim().is_empty()).then(|| spell(None)),
+        };
+        let json = spell(fields).into();
+        Ok(Self { kind, name, json, other_json })
     }
 }
 
 impl Cluster {
-    /// Encodes a request for the active module. Also returns the hash of this module.
+    /// Encodes a request as [`Cluster::encode`] does, but only the leader's module may refuse it. Waits if
+    /// this node is behind.
+    pub(crate) async fn encode_for_leader(
+        &self,
+        request: &RequestJson,
+    ) -> Result<(ModuleHash, Vec<u8>), EncodeError> {
+        match self.encode(request).await {
+            Err(EncodeError::Refused(_)) if self.catch_up().await => self.encode(request).await,
+            Err(EncodeError::Refused(_)) => Err(EncodeError::NotNow(
+                "this node's module does not take the request, and no leader confirms that it is \
+                 the newest"
+                    .to_owned(),
+            )),
+            encoded => encoded,
+        }
+    }
+
+    /// Returns true if `module` was active at the entry `index`, which this node has applied.
+    pub(crate) fn was_active(&self, module: ModuleHash, index: u64) -> bool {
+        let view = self.state.view();
+        match query::active_module(&*view) {
+            Ok(Some(active)) if active.index <= index => active.hash == module,
+            _ => stored_modules::activations(&*view)
+                .is_ok_and(|all| stored_modules::active_module_at(&all, index) == Some(module)),
+        }
+    }
+
+    /// Encodes a request for the module that is active on this node. Also returns the hash of this module.
     pub(crate) async fn encode(
         &self,
         request: &RequestJson,
     ) -> Result<(ModuleHash, Vec<u8>), EncodeError> {
         let view: Arc<dyn StateView> = self.view_with_newest_module().await;
-        let (queries, RequestJson { kind, json, .. }) = (self.queries.clone(), request.clone());
+        let queries = self.queries.clone();
+        let RequestJson { kind, json, other_json, .. } = request.clone();
         let converted = self.driver.blocking(move || {
             let module = query::active_module(&*view)?.ok_or(ConversionError::NoModule)?;
-            Ok((module.hash, queries.from_json(&view, kind, &json)?))
+            let mut payload = queries.from_json(&view, kind, &json);
+            if let (Err(ConversionError::Refused(_)), Some(json)) = (&payload, other_json) {
+                match queries.from_json(&view, kind, &json) {
+                    Err(ConversionError::Refused(_)) => {}
+                    other => payload = other,
+                }
+            }
+            Ok((module.hash, payload?))
         });
         let converted = converted.await.map_err(|error| match error {
             ConversionError::Refused(reason) => EncodeError::Refused(request.refused(&reason)),
@@ -83,19 +138,18 @@ impl Cluster {
         Ok(converted)
     }
 
-    /// Returns the JSON of a payload from the module that was active at log entry `index`. `None` stands
-    /// for the active module. Waits if the node is busy.
+    /// Returns the JSON of a payload from the module that was active at log entry `index`, which this
+    /// node has applied. `None` stands for the active module. Waits if the node is busy.
     pub(crate) async fn decode(
         &self,
         kind: PayloadKind,
         payload: Vec<u8>,
         index: Option<u64>,
     ) -> Result<String, ConversionError> {
-        let view = self.view_with_newest_module().await;
-        // This node may not have applied the entry yet. Then the module is still the active one, except
-        // for a repeated command just after an upgrade.
-        let index = index.filter(|index| *index <= view.applied_index());
-        let view: Arc<dyn StateView> = view;
+        let view: Arc<dyn StateView> = match index {
+            Some(_) => self.state.view(),
+            None => self.view_with_newest_module().await,
+        };
         loop {
             let (queries, view, payload) = (self.queries.clone(), view.clone(), payload.clone());
             let convert = move || queries.to_json(&view, kind, &payload, index);
@@ -115,6 +169,7 @@ impl Cluster {
 
 impl RequestJson {
     fn refused(&self, reason: &str) -> Problem {
+        let reason = &self.with_field(reason);
         // serde's message for a Rust module.
         let unknown = self.name.as_ref().map(|name| format!("unknown variant `{name}`"));
         if unknown.is_some_and(|unknown| reason.contains(&unknown)) {
@@ -127,6 +182,43 @@ impl RequestJson {
         let title = "the module does not take this";
         Problem::new(StatusCode::BAD_REQUEST, "invalid-payload", title, reason)
     }
+
+    /// Replaces the line and column at the end of serde's message with the field that is there. They refer
+    /// to `json`, which the client has not sent in this form.
+    fn with_field(&self, reason: &str) -> String {
+        let located = reason.rsplit_once(" at line ").and_then(|(message, place)| {
+            let (line, column) = place.split_once(" column ")?;
+            let (line, column): (usize, usize) = (line.parse().ok()?, column.parse().ok()?);
+            let lines_before = self.json.split_inclusive('\n').take(line.checked_sub(1)?);
+            Some((message, column.checked_add(lines_before.map(str::len).sum())?))
+        });
+        let Some((message, offset)) = located else { return reason.to_owned() };
+        let path = path_to(&self.json, offset);
+        match path.get(usize::from(self.name.is_some())..) {
+            None | Some([]) => message.to_owned(),
+            Some(path) => format!("{message}, in the field `{}`", path.join(".")),
+        }
+    }
+}
+
+/// Returns the keys and indexes that lead to the innermost value that begins, goes on or ends at `offset`.
+fn path_to(json: &str, offset: usize) -> Vec<String> {
+    let (mut path, mut value) = (Vec::new(), json);
+    let contains_offset = |(_, inner): &(String, &RawValue)| {
+        let start = inner.get().as_ptr().addr() - json.as_ptr().addr();
+        (start..=start + inner.get().len()).contains(&offset)
+    };
+    while path.len() < FIELD_DEPTH_MAX {
+        let fields = serde_json::from_str::<BTreeMap<String, &RawValue>>(value).unwrap_or_default();
+        let items = serde_json::from_str::<Vec<&RawValue>>(value).unwrap_or_default();
+        let items = items.into_iter().enumerate().map(|(index, item)| (index.to_string(), item));
+        let Some((key, inner)) = fields.into_iter().chain(items).find(contains_offset) else {
+            break;
+        };
+        path.push(key);
+        value = inner.get();
+    }
+    path
 }
 
 #[cfg(test)]
@@ -146,5 +238,34 @@ mod tests {
         assert_eq!(json(None, r#" {"add":5} "#).as_deref(), Some(r#"{"add":5}"#));
         assert_eq!(json(None, "").as_deref(), Some("null"));
         assert_eq!(json(Some("add"), "5}, {"), None);
+    }
+
+    #[test]
+    #[allow(dead_code, clippy::unwrap_used, reason = "only the errors of the types matter")]
+    fn error_names_the_field() {
+        #[derive(Debug, serde::Deserialize)]
+        struct Item {
+            count: u8,
+        }
+        #[derive(Debug, serde::Deserialize)]
+        enum Command {
+            Order { name: String, items: Vec<Item> },
+        }
+        for (body, end) in [
+            (r#"{"name":5}"#, "expected a string, in the field `name`"),
+            (r#"{"name":{"a":1}}"#, "expected a string, in the field `name`"),
+            (
+                "{\"name\": \"ä\",\n \"items\": [{\"count\": 1},\n {\"count\": 300}]}",
+                "`items.1.count`",
+            ),
+            (r#"{"name":"a","items":[{}]}"#, "missing field `count`, in the field `items.0`"),
+            (r#"{"name":"a"}"#, "missing field `items`"),
+        ] {
+            let name = Some("Order".to_owned());
+            let request = RequestJson::read(PayloadKind::Command, name, body.as_bytes()).unwrap();
+            let error = serde_json::from_str::<Command>(&request.json).unwrap_err();
+            let reason = request.with_field(&error.to_string());
+            assert!(reason.ends_with(end), "{body}: {reason}");
+        }
     }
 }

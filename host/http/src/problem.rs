@@ -18,6 +18,15 @@ pub(crate) enum Applied {
     Unknown,
 }
 
+/// Sender of an earlier attempt whose outcome is unknown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EarlierSender {
+    /// The client, in another request.
+    Client,
+    /// This node, for this request.
+    Node,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Problem {
     /// `urn:quorate:` and a stable slug.
@@ -28,6 +37,12 @@ pub(crate) struct Problem {
     title: &'static str,
     detail: String,
     applied: Applied,
+    /// `not-applied` if this request had no effect, although `applied` is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempt: Option<&'static str>,
+    /// The cluster has looked the idempotency key up, so `applied` covers all attempts with it.
+    #[serde(skip)]
+    covers_all_attempts: bool,
     /// Error code of the module.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<u32>,
@@ -57,6 +72,8 @@ impl Problem {
             title,
             detail: detail.to_string(),
             applied: Applied::No,
+            attempt: None,
+            covers_all_attempts: false,
             code: None,
             key: None,
         }
@@ -79,15 +96,31 @@ impl Problem {
         Self { key: Some(key.to_owned()), ..self }
     }
 
+    pub(crate) fn covering_all_attempts(self) -> Self {
+        Self { covers_all_attempts: true, ..self }
+    }
+
+    /// Returns the problem of a command that may have been sent before with the same idempotency key, by
+    /// the client or by this node. Only the cluster can tell that no attempt was applied.
+    pub(crate) fn after_earlier_attempts(self, sender: EarlierSender) -> Self {
+        if self.applied != Applied::No || self.covers_all_attempts {
+            return self;
+        }
+        let attempt = (sender == EarlierSender::Client).then_some("not-applied");
+        Self { applied: Applied::Unknown, attempt, ..self }
+    }
+
     pub(crate) fn is_outcome_unknown(&self) -> bool {
         self.applied == Applied::Unknown
     }
 }
 
+/// The response has the problem as an extension, too.
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = self.status;
-        let mut response = (status, Json(self)).into_response();
+        let mut response = (status, Json(&self)).into_response();
+        response.extensions_mut().insert(self);
         let headers = response.headers_mut();
         let content_type = HeaderValue::from_static("application/problem+json");
         headers.insert(header::CONTENT_TYPE, content_type);

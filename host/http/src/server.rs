@@ -2,12 +2,15 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::Request;
+use axum::http::{HeaderValue, Request, header};
 use axum::response::Response;
+use futures::FutureExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
@@ -15,16 +18,28 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use quorate_runtime::drive::{Driver, TaskHandle};
 use quorate_zmtp::{AddressCounts, AddressSlot, RateLimit};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf, ReadHalf};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 /// Time for the head of a request, including the idle time before it.
 const HEADER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time from the head of a request to the head of its response.
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
+pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 /// Time that running requests get at shutdown.
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
+/// Time at shutdown in which an idle connection still takes a request, which may be on its way.
+const LAST_REQUEST_TIME: Duration = Duration::from_millis(250);
+/// Time that a [`Surplus`] connection has for its request.
+const SURPLUS_TIME_MAX: Duration = Duration::from_secs(2);
+/// Connections in the kernel's queue. Thousands of streams come at once when another node stops.
+const BACKLOG: u32 = 4096;
+/// Limits the head of a request, and the bytes that wait for a slow reader.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
+
+/// Extension of a request whose connection is beyond [`ServerOptions::connections_max`]. Refuse it.
+#[derive(Debug, Clone, Copy)]
+pub struct Surplus;
 
 /// A connection, encrypted or not.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -51,16 +66,19 @@ pub trait Handshake: Clone + Send + Sync + 'static {
 pub struct ServerOptions {
     /// Name of the API in log lines.
     pub name: &'static str,
-    /// Connections beyond this wait in the kernel's queue until another one ends.
     pub connections_max: usize,
+    /// Further connections that are accepted as [`Surplus`]. Others wait in the kernel's queue.
+    pub surplus_max: usize,
     /// Connections from another server beyond this are closed, so that a single one cannot use up all.
     pub connections_per_address: usize,
+    /// Answer a client that closes its sending side after the request. Otherwise that cancels the request.
+    pub answers_half_closed: bool,
     /// Time after which a connection takes no further request. Slow readers cannot hold it for longer.
     pub connection_time_max: Option<Duration>,
     /// Paths whose requests have no time limit of their own. They end with their connection.
     pub slow_paths: &'static [&'static str],
-    /// Returns the response to a request that took too long.
-    pub timeout: fn() -> Response,
+    /// Returns the response to a request that took too long. `None` if the router limits the time.
+    pub timeout: Option<fn() -> Response>,
 }
 
 /// A running HTTP server. Dropping it stops it at once.
@@ -86,20 +104,12 @@ impl HttpServer {
         handshake: impl Handshake,
         driver: Driver,
     ) -> io::Result<Self> {
-        let listener = TcpListener::bind(address).await?;
+        let listener = listen(address)?;
         let address = listener.local_addr()?;
         let (stop, stopping) = watch::channel(false);
-        let connections_max = options.connections_max;
+        let connections_max = options.connections_max + options.surplus_max;
         let connections = Arc::new(Semaphore::new(connections_max));
-        let log_limit = Arc::new(RateLimit::for_log(driver.now()));
-        let server = ConnectionServer {
-            router,
-            options,
-            handshake,
-            driver: driver.clone(),
-            stopping,
-            log_limit,
-        };
+        let server = ConnectionServer::new(router, options, handshake, driver.clone(), stopping);
         let accepting = driver.task(server.accept(listener, connections.clone()));
         Ok(Self { address, stop, connections, connections_max, accepting, driver })
     }
@@ -109,7 +119,7 @@ impl HttpServer {
         self.address
     }
 
-    /// Takes no more requests and waits up to three seconds for the running ones.
+    /// Closes the port, and waits up to three seconds for the requests of the accepted connections.
     pub async fn shutdown(self) {
         self.stop.send_replace(true);
         self.accepting.ended().await;
@@ -121,9 +131,17 @@ impl HttpServer {
     }
 }
 
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // Otherwise a node could not restart while its old connections are in TIME_WAIT.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
 /// Serves connections. Each one has its own task and a clone of this.
 #[derive(Clone)]
-struct ConnectionServer<H> {
+pub(crate) struct ConnectionServer<H> {
     router: Router,
     options: ServerOptions,
     handshake: H,
@@ -133,27 +151,42 @@ struct ConnectionServer<H> {
 }
 
 impl<H: Handshake> ConnectionServer<H> {
+    pub(crate) fn new(
+        router: Router,
+        options: ServerOptions,
+        handshake: H,
+        driver: Driver,
+        stopping: watch::Receiver<bool>,
+    ) -> Self {
+        let log_limit = Arc::new(RateLimit::for_log(driver.now()));
+        Self { router, options, handshake, driver, stopping, log_limit }
+    }
+
     async fn accept(self, listener: TcpListener, connections: Arc<Semaphore>) {
         let name = self.options.name;
         let mut stop = self.stopping.clone();
         let addresses = Arc::new(AddressCounts::default());
+        let start = |(stream, remote): (TcpStream, SocketAddr), permit| {
+            let is_surplus = connections.available_permits() < self.options.surplus_max;
+            let slot = addresses.acquire(remote.ip(), self.options.connections_per_address);
+            if let Some(slot) = slot {
+                self.driver.task(self.clone().handle(stream, remote, is_surplus, (permit, slot)));
+            }
+        };
         loop {
             let next = async {
+                let accepted = listener.accept().await;
+                // Only this task takes permits. At the limit, one accepted connection waits here.
                 let permit = connections.clone().acquire_owned().await;
-                (permit.expect("the semaphore is never closed"), listener.accept().await)
+                (permit.expect("the semaphore is never closed"), accepted)
             };
             let (permit, accepted) = tokio::select! {
                 next = next => next,
                 // An error means that the server was dropped.
-                _ = stop.wait_for(|stop| *stop) => return,
+                _ = stop.wait_for(|stop| *stop) => break,
             };
             match accepted {
-                Ok((stream, remote)) => {
-                    let slot = addresses.acquire(remote.ip(), self.options.connections_per_address);
-                    if let Some(slot) = slot {
-                        self.driver.task(self.clone().handle(stream, remote, (permit, slot)));
-                    }
-                }
+                Ok(accepted) => start(accepted, permit),
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept an {name} connection");
                     // Usually the process is out of file descriptors, and a connection must end
@@ -162,16 +195,36 @@ impl<H: Handshake> ConnectionServer<H> {
                 }
             }
         }
+        // Closing the port would reset the connections in the kernel's queue.
+        let Ok(listener) = listener.into_std() else { return };
+        for _ in 0..BACKLOG {
+            let Ok(permit) = connections.clone().try_acquire_owned() else { return };
+            let Ok((stream, remote)) = listener.accept() else { return };
+            if let Ok(stream) =
+                stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream))
+            {
+                start((stream, remote), permit);
+            }
+        }
     }
 
     async fn handle(
         self,
         stream: TcpStream,
         remote: SocketAddr,
-        permit: (OwnedSemaphorePermit, AddressSlot),
+        is_surplus: bool,
+        _place: (OwnedSemaphorePermit, AddressSlot),
     ) {
+        let driver = self.driver.clone();
+        tokio::select! {
+            () = self.shake_hands_and_serve(stream, remote, is_surplus) => {}
+            () = driver.sleep(SURPLUS_TIME_MAX), if is_surplus => {}
+        }
+    }
+
+    async fn shake_hands_and_serve(self, stream: TcpStream, remote: SocketAddr, is_surplus: bool) {
         match self.handshake.accept(stream, remote).await {
-            Ok((stream, peer)) => self.serve(stream, peer).await,
+            Ok((stream, peer)) => self.serve(stream, peer, is_surplus).await,
             // Monitoring may connect and send nothing.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => {
@@ -181,36 +234,66 @@ impl<H: Handshake> ConnectionServer<H> {
                 }
             }
         }
-        drop(permit);
     }
 
-    async fn serve(mut self, stream: Box<dyn ByteStream>, peer: H::Peer) {
+    pub(crate) async fn serve(self, stream: Box<dyn ByteStream>, peer: H::Peer, is_surplus: bool) {
         let router = TowerToHyperService::new(self.router);
-        let (driver, timeout) = (&self.driver, self.options.timeout);
-        let slow_paths = self.options.slow_paths;
+        let (driver, options, stopping) = (&self.driver, &self.options, &self.stopping);
+        let (reader, writer) = tokio::io::split(stream);
+        let reader = &SharedReader(Arc::new(Mutex::new(reader)));
+        let streaming = &Notify::new();
         let service = service_fn(|mut request: Request<Incoming>| {
-            let is_slow = slow_paths.contains(&request.uri().path());
+            let is_slow = options.slow_paths.contains(&request.uri().path());
+            let timeout = options.timeout.filter(|_| !is_slow);
             request.extensions_mut().insert(peer.clone());
+            if is_surplus {
+                request.extensions_mut().insert(Surplus);
+            }
             let response = router.call(request);
             async move {
-                tokio::select! {
-                    response = response => response,
-                    () = driver.sleep(REQUEST_TIME_MAX), if !is_slow => Ok(timeout()),
+                let too_long = async {
+                    driver.sleep(REQUEST_TIME_MAX).await;
+                    timeout
+                };
+                let mut response = tokio::select! {
+                    Ok(response) = response => response,
+                    Some(timeout) = too_long => timeout(),
+                };
+                let headers = response.headers_mut();
+                let content_type = headers.get(header::CONTENT_TYPE);
+                let is_stream = content_type.is_some_and(|kind| kind == "text/event-stream");
+                // A reader that closes from now on has gone. One that closed before is only half-closed.
+                if is_stream
+                    && options.answers_half_closed
+                    && reader.ended().now_or_never().is_none()
+                {
+                    streaming.notify_one();
                 }
+                if is_stream || is_surplus || *stopping.borrow() {
+                    headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+                }
+                Ok::<_, std::convert::Infallible>(response)
             }
         });
+        let reader_has_gone = async {
+            streaming.notified().await;
+            reader.ended().await;
+        };
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_TIME_MAX)
-            .serve_connection(TokioIo::new(stream), service);
+            .max_buf_size(BUFFER_BYTES_MAX)
+            .half_close(options.answers_half_closed)
+            .serve_connection(TokioIo::new(tokio::io::join(reader.clone(), writer)), service);
         let mut connection = std::pin::pin!(connection);
         tokio::select! {
             ended = connection.as_mut() => {
                 if let Err(error) = ended {
-                    tracing::debug!(%error, "an {} connection broke", self.options.name);
+                    tracing::debug!(%error, "an {} connection broke", options.name);
                 }
             }
-            () = wind_down(driver, &mut self.stopping, self.options.connection_time_max) => {
+            () = reader_has_gone => {}
+            () = wind_down(driver, stopping.clone(), options.connection_time_max) => {
                 connection.as_mut().graceful_shutdown();
                 tokio::select! {
                     _ = connection => {}
@@ -221,10 +304,32 @@ impl<H: Handshake> ConnectionServer<H> {
     }
 }
 
+/// The receiving side of a connection, for hyper and for the server.
+#[derive(Clone)]
+struct SharedReader(Arc<Mutex<ReadHalf<Box<dyn ByteStream>>>>);
+
+impl SharedReader {
+    /// Discards bytes until the other side has closed the connection.
+    async fn ended(&self) {
+        let mut reader = self.clone();
+        while reader.read(&mut [0; 64]).await.is_ok_and(|bytes| bytes > 0) {}
+    }
+}
+
+impl AsyncRead for SharedReader {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner)).poll_read(cx, buffer)
+    }
+}
+
 /// Waits until the connection must take no further request.
 async fn wind_down(
     driver: &Driver,
-    stopping: &mut watch::Receiver<bool>,
+    mut stopping: watch::Receiver<bool>,
     connection_time_max: Option<Duration>,
 ) {
     let too_long = async {
@@ -233,8 +338,12 @@ async fn wind_down(
             None => std::future::pending().await,
         }
     };
+    let stopped = async {
+        let _ = stopping.wait_for(|stop| *stop).await;
+        driver.sleep(LAST_REQUEST_TIME).await;
+    };
     tokio::select! {
-        _ = stopping.wait_for(|stop| *stop) => {}
+        () = stopped => {}
         () = too_long => {}
     }
 }

@@ -1,4 +1,4 @@
-//! `/v1/stream`: requests of the module to a session, as server-sent events.
+//! `/v1/stream`, `/v1/ack` and `/v1/close`: requests of the module to a session, as server-sent events.
 //!
 //! The node is a client of the cluster with a session. The id of an event has the session and its
 //! secret, so the reader can continue the stream through another node.
@@ -10,44 +10,91 @@ use std::time::Duration;
 
 use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
 use futures::Stream;
 use quorate_client::{
-    CallError, CallRejection, Client, ConnectError, NotAppliedReason, ServerRequest,
+    CallError, CallRejection, Client, ClientBuilder, ConnectError, NotAppliedReason, ServerRequest,
     ServerRequests, SessionEndReason,
 };
 use quorate_engine::PayloadKind;
 use quorate_protocol::v2::{Outcome, RejectReason, SessionClaim};
 use quorate_protocol::{RequestId, SessionId, SessionSecret};
 use serde::Deserialize;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::api::{Api, ApiClient, StartedApi};
 use crate::calls::{
-    SESSION_HEADER, parse_claim, read_request, read_session, session_ended, success, unavailable,
+    KEY_HEADER, NameInPath, SESSION_HEADER, parse_claim, read_session, session_ended, success,
+    unavailable,
 };
 use crate::cluster::Cluster;
 use crate::hex::hex;
-use crate::leader_client::EncodeError;
+use crate::leader_client::BEHIND;
+use crate::limits::{ApiLimits, Counted};
+use crate::payloads::{EncodeError, RequestJson};
 use crate::problem::{Applied, Problem};
+use crate::shared_connections::SharedConnections;
 
-/// Time to open the session and to run the command.
+/// Time to open the session, and again to run the command.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(20);
+const ENCODE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Interval at which a silent stream checks that its reader still has its rights.
 const RIGHTS_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which a silent stream gets a comment. Generated clients leave a node after 15 s of silence.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Events that are converted to JSON at one time. An event for thousands of streams must leave threads and
+/// instances of the module to calls.
+const CONVERSIONS_MAX: usize = 4;
 
 /// The streams that this node serves.
 #[derive(Debug)]
 pub(crate) struct Streams {
-    /// Streams with `?ack=client`.
-    acknowledged: Mutex<BTreeMap<SessionId, AcknowledgedStream>>,
-    stopping: watch::Receiver<bool>,
+    places: Arc<Semaphore>,
+    conversions: Semaphore,
+    connections: SharedConnections,
+    acknowledged: AcknowledgedStreams,
 }
+
+impl Streams {
+    pub(crate) fn new(cluster: &Cluster, limits: ApiLimits) -> Self {
+        let (transport, driver) = (cluster.node_transport(), cluster.driver.clone());
+        let cluster = cluster.clone();
+        let leader = Box::new(move || cluster.leader());
+        Self {
+            places: Arc::new(Semaphore::new(limits.streams)),
+            conversions: Semaphore::new(CONVERSIONS_MAX),
+            connections: SharedConnections::new(transport, leader, driver, limits.to_nodes),
+            acknowledged: AcknowledgedStreams::default(),
+        }
+    }
+
+    /// Prepares a session for `client`, or the continuation of the session of `claim`.
+    fn session(
+        &self,
+        cluster: &Cluster,
+        client: &ApiClient,
+        claim: Option<SessionClaim>,
+    ) -> ClientBuilder {
+        let builder = Client::builder(cluster.endpoints())
+            .transport(cluster.acting_for(client.name(), Arc::new(self.connections.clone())))
+            .without_event_queue()
+            // An attempt includes the wait for its turn.
+            .attempt_timeout(OPEN_TIME_MAX)
+            .connect_timeout(OPEN_TIME_MAX)
+            .call_timeout(OPEN_TIME_MAX);
+        match claim {
+            Some(SessionClaim { session, secret }) => builder.resume(session, secret),
+            None => builder,
+        }
+    }
+}
+
+/// The streams with `?ack=client`.
+#[derive(Debug, Default)]
+struct AcknowledgedStreams(Mutex<BTreeMap<SessionId, AcknowledgedStream>>);
 
 #[derive(Debug)]
 struct AcknowledgedStream {
@@ -56,23 +103,26 @@ struct AcknowledgedStream {
     up_to: watch::Sender<RequestId>,
 }
 
-impl Streams {
-    pub(crate) fn new(stopping: watch::Receiver<bool>) -> Self {
-        Self { acknowledged: Mutex::default(), stopping }
-    }
-
+impl AcknowledgedStreams {
     /// Returns the acknowledgements for a session.
     fn register(&self, session: SessionId, secret: SessionSecret) -> watch::Receiver<RequestId> {
         let (up_to, receiver) = watch::channel(RequestId(0));
-        let mut streams = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
-        streams.retain(|_, stream| !stream.up_to.is_closed());
+        let mut streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         streams.insert(session, AcknowledgedStream { secret, up_to });
         receiver
     }
 
+    /// Forgets a session, unless a newer stream serves it.
+    fn remove_if_ended(&self, session: SessionId) {
+        let mut streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if streams.get(&session).is_some_and(|stream| stream.up_to.is_closed()) {
+            streams.remove(&session);
+        }
+    }
+
     /// Returns false if this node does not serve the stream.
     fn acknowledge(&self, EventId { claim, request }: EventId) -> bool {
-        let streams = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
+        let streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let stream = streams.get(&claim.session).filter(|stream| stream.secret == claim.secret);
         let Some(stream) = stream.filter(|stream| !stream.up_to.is_closed()) else { return false };
         stream.up_to.send_if_modified(|up_to| {
@@ -104,14 +154,14 @@ impl EventId {
 pub(crate) async fn open(
     State(api): State<Arc<Api>>,
     Extension(client): Extension<ApiClient>,
-    name: Option<Path<String>>,
+    NameInPath(name): NameInPath,
     RawQuery(params): RawQuery,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, Problem> {
     let StartedApi { cluster, streams, .. } = api.started()?;
     let has_command = name.is_some() || !body.is_empty();
-    let request = read_request(PayloadKind::Command, name, &body)?;
+    let request = RequestJson::read(PayloadKind::Command, name, &body)?;
     let is_acknowledged_by_client = match params.as_deref() {
         None | Some("") => false,
         Some("ack=client") => true,
@@ -124,49 +174,125 @@ pub(crate) async fn open(
     let runs_command = has_command && last_event.is_none();
     if runs_command {
         client.require(|caller| caller.may_command)?;
+        if headers.contains_key(KEY_HEADER) {
+            return Err(Problem::invalid(
+                "the command of a stream cannot have an Idempotency-Key; open the stream without \
+                 a command, and send the command to /v1/call with the header Quorate-Session",
+            ));
+        }
     }
     let claim = match last_event {
         Some(event) => Some(event.claim),
         None => read_session(&headers)?,
     };
-    let session = open_session(cluster, &client, claim, &headers).await?;
-    if runs_command {
-        let called = match cluster.encode(&request).await {
-            Ok((_, payload)) => call(cluster, &session, payload).await,
-            Err(EncodeError::Refused(problem)) => Err(problem),
-            Err(EncodeError::NotNow(reason)) => Err(unavailable(&reason)),
-        };
-        if let Err(problem) = called {
-            if claim.is_none() && !problem.is_outcome_unknown() {
-                // If this fails, the session expires.
-                let _ = session.close().await;
-            }
-            return Err(problem);
-        }
+    let capabilities = capabilities(&headers)?;
+    client.require_session(cluster, claim, &capabilities)?;
+    if *api.stopping().borrow() {
+        return Err(api.gave_up("it opens no more streams"));
     }
+    let place = Arc::clone(&streams.places).try_acquire_owned().map_err(|_| {
+        let limit = api.limits().streams;
+        let detail = format!("this node serves at most {limit}; see `http.streams-max`");
+        api.refuse_at_limit("too-many-streams", "the node has too many streams", &detail)
+    })?;
+    let counted = Counted::new(&api.metrics().http_streams);
+    let payload = if runs_command { Some(encode(cluster, &request).await?) } else { None };
+    let mut builder = streams.session(cluster, &client, claim);
+    for (key, value) in capabilities {
+        builder = builder.capability(key, value);
+    }
+    let session = builder.connect().await.map_err(connect_problem)?;
     let (Some((id, secret)), Some(requests)) = (session.session(), session.requests()) else {
         return Err(unavailable("the session has ended"));
     };
-    let acknowledgements = is_acknowledged_by_client.then(|| streams.register(id, secret));
+    if let Some(payload) = payload
+        && let Err(problem) = call(cluster, &session, payload).await
+    {
+        if claim.is_none() && !problem.is_outcome_unknown() {
+            // If this fails, the session expires.
+            let _ = session.close().await;
+        }
+        return Err(problem);
+    }
+    let acknowledgements =
+        is_acknowledged_by_client.then(|| streams.acknowledged.register(id, secret));
     let secret = hex(&secret.0);
     let events = EventStream {
         api: Arc::clone(&api),
         client,
-        cluster: cluster.clone(),
+        id,
         acknowledgements,
         unacknowledged: VecDeque::new(),
         id_prefix: format!("{id}.{secret}."),
         received: last_event.map_or(RequestId(0), |event| event.request),
         requests,
         _session: session,
-        stopping: streams.stopping.clone(),
+        _place: (place, counted),
     };
     let keep_alive = KeepAlive::new().interval(KEEP_ALIVE_INTERVAL);
     let mut response = Sse::new(events.into_stream()).keep_alive(keep_alive).into_response();
+    let headers = response.headers_mut();
+    // Otherwise nginx holds the events back.
+    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
     if let Ok(session) = HeaderValue::try_from(format!("{id}:{secret}")) {
-        response.headers_mut().insert(SESSION_HEADER, session);
+        headers.insert(SESSION_HEADER, session);
     }
     Ok(response)
+}
+
+/// Encodes the command of a stream. A command in a session names no module, so this node catches up first.
+async fn encode(cluster: &Cluster, request: &RequestJson) -> Result<Vec<u8>, Problem> {
+    let mut reason = BEHIND.to_owned();
+    let encode = async {
+        loop {
+            reason = if cluster.catch_up().await {
+                match cluster.encode(request).await {
+                    Ok((_, payload)) => return Ok(payload),
+                    Err(EncodeError::Refused(problem)) => return Err(problem),
+                    Err(EncodeError::NotNow(reason)) => reason,
+                }
+            } else {
+                "the cluster has no leader".to_owned()
+            };
+            cluster.driver.sleep(Duration::from_millis(100)).await;
+        }
+    };
+    let encoded = tokio::select! {
+        biased;
+        encoded = encode => Some(encoded),
+        () = cluster.driver.sleep(ENCODE_TIME_MAX) => None,
+    };
+    encoded.unwrap_or_else(|| Err(unavailable(&reason)))
+}
+
+/// Closes a session, and so ends its stream on any node.
+pub(crate) async fn close(
+    State(api): State<Arc<Api>>,
+    Extension(client): Extension<ApiClient>,
+    headers: HeaderMap,
+) -> Result<StatusCode, Problem> {
+    let StartedApi { cluster, streams, .. } = api.started()?;
+    let claim = read_session(&headers)?;
+    let claim = claim.ok_or_else(|| Problem::invalid("the header Quorate-Session is missing"))?;
+    let session = streams.session(cluster, &client, Some(claim)).build();
+    let session = session.map_err(connect_problem)?;
+    let mut connected = session.connect().await;
+    if connected.is_ok() {
+        session.close().await.map_err(|error| unavailable(&error.to_string()))?;
+        // Returns the reason of the end.
+        connected = session.connect().await;
+    }
+    match connected {
+        Ok(()) | Err(ConnectError::NoSession { end: SessionEndReason::Superseded }) => {
+            Err(unavailable("a stream has continued the session meanwhile"))
+        }
+        Err(ConnectError::NoSession { end })
+            if !matches!(end, SessionEndReason::Refused { .. }) =>
+        {
+            Ok(StatusCode::NO_CONTENT)
+        }
+        Err(error) => Err(connect_problem(error)),
+    }
 }
 
 /// Reads the header `Last-Event-ID`.
@@ -178,26 +304,6 @@ fn last_event(headers: &HeaderMap) -> Result<Option<EventId>, Problem> {
             None => Err(Problem::invalid("Last-Event-ID is not the id of an event of a stream")),
         },
     }
-}
-
-/// Opens a session for `client`, or continues the session of `claim`.
-async fn open_session(
-    cluster: &Cluster,
-    client: &ApiClient,
-    claim: Option<SessionClaim>,
-    headers: &HeaderMap,
-) -> Result<Client, Problem> {
-    let mut builder = Client::builder(cluster.endpoints())
-        .transport(cluster.transport(client.name()))
-        .connect_timeout(OPEN_TIME_MAX)
-        .call_timeout(OPEN_TIME_MAX);
-    if let Some(SessionClaim { session, secret }) = claim {
-        builder = builder.resume(session, secret);
-    }
-    for (key, value) in capabilities(headers)? {
-        builder = builder.capability(key, value);
-    }
-    builder.connect().await.map_err(connect_problem)
 }
 
 #[derive(Deserialize)]
@@ -212,11 +318,12 @@ pub(crate) async fn acknowledge(
     State(api): State<Arc<Api>>,
     body: Bytes,
 ) -> Result<StatusCode, Problem> {
-    let body: Acknowledgement = serde_json::from_slice(&body)
+    let body = quorate_protocol::text::without_byte_order_mark(&body);
+    let body: Acknowledgement = serde_json::from_slice(body)
         .map_err(|error| Problem::invalid(format!("the body is not {{\"id\":ID}}: {error}")))?;
     let event = EventId::parse(&body.id);
     let event = event.ok_or_else(|| Problem::invalid("this is not the id of an event"))?;
-    if api.started()?.streams.acknowledge(event) {
+    if api.started()?.streams.acknowledged.acknowledge(event) {
         return Ok(StatusCode::NO_CONTENT);
     }
     let detail = "send the acknowledgement to the node that serves the stream, or continue the stream \
@@ -278,7 +385,7 @@ fn connect_problem(error: ConnectError) -> Problem {
 struct EventStream {
     api: Arc<Api>,
     client: ApiClient,
-    cluster: Cluster,
+    id: SessionId,
     /// `None` if an event is acknowledged as soon as it is sent.
     acknowledgements: Option<watch::Receiver<RequestId>>,
     /// Requests that the reader has not acknowledged.
@@ -289,7 +396,17 @@ struct EventStream {
     requests: ServerRequests,
     /// Keeps the session connected.
     _session: Client,
-    stopping: watch::Receiver<bool>,
+    _place: (OwnedSemaphorePermit, Counted),
+}
+
+impl Drop for EventStream {
+    fn drop(&mut self) {
+        if self.acknowledgements.take().is_some()
+            && let Ok(started) = self.api.started()
+        {
+            started.streams.acknowledged.remove_if_ended(self.id);
+        }
+    }
 }
 
 /// Something that a stream reacts to.
@@ -302,13 +419,20 @@ enum Step {
 impl EventStream {
     fn into_stream(self) -> impl Stream<Item = Result<Event, Infallible>> {
         futures::stream::unfold(self, async |mut stream| {
-            let event = stream.next().await?;
-            Some((Ok(event), stream))
+            let mut stopping = stream.api.stopping();
+            let event = tokio::select! {
+                biased;
+                _ = stopping.wait_for(|stopping| *stopping) => None,
+                event = stream.next() => event,
+            };
+            Some((Ok(event?), stream))
         })
     }
 
-    /// Returns `None` when the session or the node ends, or when the reader has lost its rights.
+    /// Returns `None` when the session ends, or when the reader has lost its rights.
     async fn next(&mut self) -> Option<Event> {
+        let api = Arc::clone(&self.api);
+        let StartedApi { cluster, streams, .. } = api.started().ok()?;
         while self.api.is_current(&self.client) {
             let acknowledged = async {
                 match &mut self.acknowledgements {
@@ -318,10 +442,10 @@ impl EventStream {
                 }
             };
             let step = tokio::select! {
-                request = self.requests.next() => Step::Request(request?),
+                biased;
                 up_to = acknowledged => Step::Acknowledge(up_to?),
-                () = self.cluster.driver.sleep(RIGHTS_INTERVAL) => Step::CheckRights,
-                _ = self.stopping.wait_for(|stopping| *stopping) => return None,
+                request = self.requests.next() => Step::Request(request?),
+                () = cluster.driver.sleep(RIGHTS_INTERVAL) => Step::CheckRights,
             };
             let request = match step {
                 Step::Request(request) => request,
@@ -337,7 +461,12 @@ impl EventStream {
             }
             let event = Event::default().id(format!("{}{}", self.id_prefix, request.id));
             let payload = request.payload.clone();
-            let event = match self.cluster.decode(PayloadKind::Request, payload, None).await {
+            // The request may come from a module that this node has not activated yet.
+            if let Some((index, _)) = cluster.apply_status.index_with_leaders_module() {
+                cluster.wait_until_applied(index).await;
+            }
+            let _converting = streams.conversions.acquire().await;
+            let event = match cluster.decode(PayloadKind::Request, payload, None).await {
                 Ok(json) => event.data(json),
                 Err(error) => event.event("error").data(error.to_string()),
             };
@@ -366,8 +495,7 @@ mod tests {
 
     #[test]
     fn acknowledgement_needs_the_secret_and_covers_earlier_events() {
-        let (_stop, stopping) = watch::channel(false);
-        let streams = Streams::new(stopping);
+        let streams = AcknowledgedStreams::default();
         let event = |secret, request| EventId {
             claim: SessionClaim {
                 session: SessionId([1; 16]),

@@ -1,11 +1,18 @@
 //! The HTTP API of a cluster.
 
 use std::io::{BufRead as _, BufReader, Lines};
+use std::net::SocketAddr;
 use std::process::ChildStdout;
 use std::process::{Child, Command, Stdio};
 
+use futures::future::join_all;
 use quorate_client::protocol::NodeId;
 use quorate_tests::{Cluster, Settings, wait_for};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
 
 async fn start(module: &str, secure: bool) -> Cluster {
     let module = module.to_owned();
@@ -163,4 +170,302 @@ async fn clients_need_the_token_of_a_key() {
         let (status, answer) = cluster.post(node, path, &token(name), body).await.unwrap();
         assert_eq!(status, expected, "{name} {path}: {answer}");
     }
+    // This form is valid by RFC 6750.
+    let token = std::fs::read_to_string(cluster.keys().join("billing/token")).unwrap();
+    assert!(token.trim().bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    let header = format!("Authorization: Bearer {}\r\n", token.trim());
+    let mut stream =
+        RawStream::open(cluster.http_address(node), "/v1/stream/watch", &header, KEY_A).await;
+    let (status, answer) = cluster.post(node, "/v1/call/set", &header, body).await.unwrap();
+    assert_eq!(status, 200, "{answer}");
+    stream.read_until(&change(1)).await;
+}
+
+const KEY_A: &str = r#"{"key":"a"}"#;
+
+/// A stream without a process of its own.
+struct RawStream {
+    socket: TcpStream,
+    received: String,
+}
+
+impl RawStream {
+    async fn send(address: SocketAddr, path: &str, headers: &str, body: &str) -> Self {
+        let mut socket = TcpStream::connect(address).await.unwrap();
+        let request = format!(
+            "POST {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        socket.write_all(request.as_bytes()).await.unwrap();
+        Self { socket, received: String::new() }
+    }
+
+    async fn open(address: SocketAddr, path: &str, headers: &str, body: &str) -> Self {
+        let open = async || {
+            let mut stream = Self::send(address, path, headers, body).await;
+            stream.read_until("\r\n\r\n").await;
+            (!stream.received.starts_with("HTTP/1.1 503")).then_some(stream)
+        };
+        let stream = wait_for("the node opens the stream", open).await.unwrap();
+        assert!(stream.received.starts_with("HTTP/1.1 200"), "{}", stream.received);
+        stream
+    }
+
+    async fn read_until(&mut self, text: &str) {
+        let read = async {
+            while !self.received.contains(text) {
+                let mut bytes = [0; 1024];
+                let length = self.socket.read(&mut bytes).await.unwrap();
+                assert!(length > 0, "no {text:?} in {}", self.received);
+                self.received.push_str(&String::from_utf8_lossy(&bytes[..length]));
+            }
+        };
+        tokio::time::timeout(quorate_tests::DEADLINE, read).await.expect(text);
+    }
+
+    async fn read_to_the_last_chunk(&mut self) {
+        self.read_until("\n0\r\n\r\n").await;
+    }
+
+    fn session_header(&self) -> String {
+        let line = self.received.lines().find(|line| line.starts_with("quorate-session"));
+        format!("{}\r\n", line.unwrap())
+    }
+}
+
+async fn post(
+    cluster: &Cluster,
+    node: NodeId,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> (u16, Value) {
+    let (status, answer) = cluster.post(node, path, headers, body).await.unwrap();
+    (status, serde_json::from_str(&answer).unwrap_or(Value::Null))
+}
+
+async fn wait_for_metric(cluster: &Cluster, node: NodeId, series: &str, value: u64) {
+    let has_value = async || (cluster.metrics(node).await.ok()?.get(series) == value).then_some(());
+    wait_for(&format!("{series} is {value}"), has_value).await.unwrap();
+}
+
+async fn single_node(module: &str, streams_max: Option<usize>) -> (Cluster, NodeId) {
+    let module = module.to_owned();
+    let settings = Settings { nodes: 1, module, http: true, streams_max, ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let node = cluster.ids()[0];
+    (cluster, node)
+}
+
+#[tokio::test]
+async fn each_spelling_of_a_request_has_the_same_effect() {
+    let (cluster, node) = single_node("counter", None).await;
+    let post = async |path, headers, body| post(&cluster, node, path, headers, body).await;
+    for key in ["Idempotency-Key: k\r\n", "Idempotency-Key: \"k\"\r\n"] {
+        assert_eq!(post("/v1/call/add", key, "5").await, (200, json!(5)));
+    }
+    let (status, problem) = post("/v1/call/add", "Idempotency-Key: k\r\n", "6").await;
+    assert_eq!((status, &problem["applied"]), (422, &json!("no")), "{problem}");
+    let (status, problem) = post("/v1/call/subtract", "Idempotency-Key: k\r\n", "5").await;
+    assert_eq!((status, &problem["applied"]), (404, &json!("unknown")), "{problem}");
+    assert_eq!(post("/v1/stream/add", "Idempotency-Key: s\r\n", "100").await.0, 400);
+    assert_eq!(post("/v1/query", "", "{}").await, (200, json!(5)));
+    for body in ["", "{}", "{ }"] {
+        assert_eq!(post("/v1/call/reset", "", body).await, (200, json!(0)), "{body}");
+    }
+    let (_, problem) = post("/v1/call", "", r#"{"add":"5"}"#).await;
+    assert!(problem["detail"].as_str().unwrap().ends_with("in the field `add`"), "{problem}");
+}
+
+#[tokio::test]
+async fn streams_have_a_limit_of_their_own() {
+    let (cluster, node) = single_node("kv", Some(2)).await;
+    let address = cluster.http_address(node);
+    let mut half_closed = RawStream::send(address, "/v1/stream/watch", "", KEY_A).await;
+    half_closed.socket.shutdown().await.unwrap();
+    half_closed.read_until("x-accel-buffering: no").await;
+    let other = RawStream::open(address, "/v1/stream", "", "").await;
+    let (status, problem) = post(&cluster, node, "/v1/stream", "", "").await;
+    assert_eq!((status, &problem["type"]), (503, &json!("urn:quorate:too-many-streams")));
+    set(&cluster, node, 1).await;
+    half_closed.read_until(&change(1)).await;
+    for (series, value) in [
+        ("quorate_http_streams", 2),
+        (r#"quorate_http_requests_refused_total{reason="too-many-streams"}"#, 1),
+        (r#"quorate_http_requests_total{route="call",status="200"}"#, 1),
+    ] {
+        wait_for_metric(&cluster, node, series, value).await;
+    }
+    assert!(cluster.log(node).contains("http.streams-max"));
+    drop(other);
+    wait_for_metric(&cluster, node, "quorate_http_streams", 1).await;
+    RawStream::open(address, "/v1/stream", "", "").await;
+}
+
+#[tokio::test]
+async fn any_node_closes_a_session_with_all_its_subscriptions() {
+    let mut cluster = start("kv", false).await;
+    let (leader, follower) =
+        (cluster.wait_for_leader().await.unwrap(), cluster.follower().await.unwrap());
+    let mut stream = RawStream::open(cluster.http_address(follower), "/v1/stream", "", "").await;
+    let session = stream.session_header();
+    for key in [KEY_A, r#"{"key":"b"}"#] {
+        assert_eq!(post(&cluster, leader, "/v1/call/watch", &session, key).await.0, 200);
+    }
+    post(&cluster, leader, "/v1/call/set", "", r#"{"key":"b","value":"2"}"#).await;
+    set(&cluster, leader, 1).await;
+    stream.read_until(r#""key":"b","value":"2""#).await;
+    stream.read_until(&change(1)).await;
+
+    let (id, _) = session.rsplit_once(':').unwrap();
+    let wrong_secret = format!("{id}:{}\r\n", "1".repeat(64));
+    post(&cluster, leader, "/v1/close", &wrong_secret, "").await;
+    assert_eq!(cluster.status(leader).await.unwrap().sessions, 1);
+    for _ in 0..2 {
+        assert_eq!(post(&cluster, leader, "/v1/close", &session, "").await.0, 204);
+        assert_eq!(cluster.status(leader).await.unwrap().sessions, 0);
+    }
+    stream.read_to_the_last_chunk().await;
+    assert_eq!(post(&cluster, follower, "/v1/stream", &session, "").await.0, 404);
+}
+
+/// Adds 1 until `stop`, at one node after the other. Returns how often, and the idempotency keys of
+/// commands whose outcome is unknown.
+async fn add_until(
+    addresses: Vec<SocketAddr>,
+    first: usize,
+    stop: watch::Receiver<bool>,
+) -> (usize, Vec<String>) {
+    let (mut added, mut unknown) = (0, Vec::new());
+    for address in addresses.iter().cycle().skip(first).take_while(|_| !*stop.borrow()) {
+        let Ok(mut socket) = TcpStream::connect(address).await else { continue };
+        let request = "POST /v1/call/add HTTP/1.0\r\nContent-Length: 1\r\n\r\n1";
+        let mut response = String::new();
+        // The kernel resets a connection that arrives in the moment in which the port closes.
+        let sent = socket.write_all(request.as_bytes()).await;
+        if sent.is_err() || socket.read_to_string(&mut response).await.is_err() {
+            continue;
+        }
+        match response.split(' ').nth(1) {
+            Some("200") => added += 1,
+            Some("503") => assert!(response.contains(r#""applied":"no""#), "{response}"),
+            Some("504") => {
+                let (_, problem) = response.split_once("\r\n\r\n").unwrap();
+                let problem: Value = serde_json::from_str(problem).unwrap();
+                unknown.push(problem["key"].as_str().expect("the problem has a key").to_owned());
+            }
+            _ => panic!("the response is {response:?}"),
+        }
+    }
+    (added, unknown)
+}
+
+#[tokio::test]
+async fn rolling_restart_answers_every_accepted_command() {
+    let mut cluster = start("counter", false).await;
+    let addresses: Vec<_> = cluster.ids().into_iter().map(|id| cluster.http_address(id)).collect();
+    let (stop, stopping) = watch::channel(false);
+    let writers =
+        (0..6).map(|first| tokio::spawn(add_until(addresses.clone(), first, stopping.clone())));
+    let writers: Vec<_> = writers.collect();
+    for node in cluster.ids() {
+        let mut stream = RawStream::open(cluster.http_address(node), "/v1/stream", "", "").await;
+        assert!(cluster.stop_node(node).await.unwrap().success());
+        stream.read_to_the_last_chunk().await;
+        cluster.restart_node(node).unwrap();
+        cluster.wait_until_ready(node).await.unwrap();
+    }
+    stop.send_replace(true);
+    let mut added = 0;
+    for (answered, unknown) in join_all(writers).await.into_iter().map(Result::unwrap) {
+        added += answered + unknown.len();
+        for key in unknown {
+            call(&cluster, 0, "/v1/call/add", &key, "1").await;
+        }
+    }
+    assert!(added > 0);
+    assert_eq!(post(&cluster, cluster.ids()[0], "/v1/query", "", "").await, (200, json!(added)));
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn node_that_missed_a_deployment_uses_the_new_module() {
+    let mut cluster = start("kv", false).await;
+    let (leader, follower) =
+        (cluster.wait_for_leader().await.unwrap(), cluster.follower().await.unwrap());
+    cluster.stop_node(follower).await.unwrap();
+    let counter = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/counter.wasm");
+    let deployed = cluster
+        .quorate(&[
+            "module",
+            "deploy",
+            counter,
+            "--mode",
+            "reinstall",
+            "--yes",
+            "--break-clients",
+            "--force",
+            "--wait",
+            "3m",
+        ])
+        .unwrap();
+    assert!(deployed.status.success(), "{deployed:?}");
+    assert_eq!(post(&cluster, leader, "/v1/call/add", "", "5").await, (200, json!(5)));
+    cluster.restart_node(follower).unwrap();
+    let answer = async |path: &str, body: &str| {
+        let answer =
+            async || cluster.post(follower, path, "", body).await.ok().filter(|it| it.0 != 503);
+        wait_for("the node answers", answer).await.unwrap()
+    };
+    // The old module refuses the first two, and takes the third.
+    let (query, command, old) = tokio::join!(
+        answer("/v1/query", ""),
+        answer("/v1/call/add", "0"),
+        answer("/v1/query/get", KEY_A)
+    );
+    assert_eq!((query, command), ((200, "5\n".to_owned()), (200, "5\n".to_owned())));
+    assert_eq!(old.0, 400, "{}", old.1);
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn follower_serves_ten_thousand_streams_beside_calls() {
+    const STREAMS: usize = 10_000;
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    if maximum.is_some_and(|maximum| maximum < 18_000) {
+        return eprintln!("SKIPPED: the hard limit of file descriptors is below 18 000");
+    }
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let settings = Settings { http: true, streams_max: Some(STREAMS), ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let (leader, follower) =
+        (cluster.wait_for_leader().await.unwrap(), cluster.follower().await.unwrap());
+    let (address, before) = (cluster.http_address(follower), cluster.usage(follower).unwrap());
+    let mut streams = Vec::new();
+    while streams.len() < STREAMS {
+        let body = format!(r#"{{"key":"{}"}}"#, streams.len() / 100);
+        let open = |_| RawStream::open(address, "/v1/stream/watch", "", &body);
+        streams.extend(join_all((0..100).map(open)).await);
+    }
+    let (status, problem) = post(&cluster, follower, "/v1/stream", "", "").await;
+    assert_eq!(status, 503, "{problem}");
+    let connections = cluster.metrics(leader).await.unwrap().get("quorate_client_connections");
+    assert!(connections < 500, "the leader has {connections} connections");
+    for value in ["first", "second"] {
+        for key in 0..STREAMS / 100 {
+            let body = format!(r#"{{"key":"{key}","value":"{value}"}}"#);
+            let first = cluster.ids().iter().position(|node| *node == follower).unwrap();
+            call(&cluster, first, "/v1/call/set", &format!("{key}-{value}"), &body).await;
+        }
+        for stream in &mut streams {
+            stream.read_until(value).await;
+        }
+        if value == "first" {
+            cluster.kill_node(leader).unwrap();
+        }
+    }
+    let bytes =
+        (cluster.usage(follower).unwrap().peak_bytes - before.resident_bytes) / STREAMS as u64;
+    println!("{bytes} bytes for each stream, {connections} connections at the leader");
+    assert!(bytes < 150_000, "{bytes} bytes for each stream");
 }

@@ -5,7 +5,7 @@ use std::{
     mem,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
     },
 };
 
@@ -89,6 +89,8 @@ pub(super) struct Outbox {
     ended: Notify,
     /// True if the peer's last message had an [`Envelope::Delimited`].
     is_delimited: AtomicBool,
+    /// Factor for the limits of the queue.
+    pub(super) factor: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -109,6 +111,7 @@ impl Outbox {
             filled: Notify::new(),
             ended: Notify::new(),
             is_delimited: AtomicBool::new(false),
+            factor: AtomicUsize::new(1),
         }
     }
 
@@ -162,6 +165,7 @@ impl Outbox {
         } else {
             config.outbound_bytes_floor
         };
+        let bytes_max = bytes_max.saturating_mul(self.factor.load(Relaxed));
         queued_bytes == 0 || queued_bytes + bytes <= bytes_max
     }
 

@@ -107,10 +107,22 @@ impl ZmtpServer {
         sent.unwrap_or(Err(SendError::NotConnected { id }))
     }
 
+    /// Lets the queue of a peer hold `factor` times as much as that of others, because it stands for so
+    /// many. Does nothing if the connection does not exist.
+    pub fn multiply_queue(&self, id: RoutingId, factor: usize) {
+        let order = std::sync::atomic::Ordering::Relaxed;
+        self.state.outboxes.with(id, |outbox| outbox.factor.store(factor, order));
+    }
+
     /// Returns the number of bytes that are queued for a peer, plus 64 for each message. Bytes that
     /// the kernel has taken do not count. Returns `None` if the connection does not exist.
     pub fn queued_bytes(&self, id: RoutingId) -> Option<usize> {
         self.state.outboxes.with(id, |outbox| outbox.queued_bytes())
+    }
+
+    /// Returns the keys that the server uses, and their changes.
+    pub fn security(&self) -> watch::Receiver<Arc<ServerSecurity>> {
+        self.state.security.clone()
     }
 
     /// Closes a connection after sending what is queued, within [`Config::close_timeout`]. Nothing

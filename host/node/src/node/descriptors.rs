@@ -1,21 +1,79 @@
-//! Raises the limit of file descriptors, and keeps some that clients cannot use up.
+//! Raises the limit of file descriptors, and divides it among the listeners. Keeps some descriptors that
+//! clients cannot use up.
 
+use quorate_http::ApiLimits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Descriptors for files, other nodes and operators.
-const RESERVED: u64 = 128;
-/// Clients may always have this many connections, even if too few descriptors remain.
-const CONNECTIONS_MIN: u64 = 16;
+use super::leader_proxy;
+use crate::config::Config;
 
-/// Raises the limit of this process, if the operating system allows it. Returns the number of
-/// client connections that fit into the limit, at most `configured`. `proxied` is the number of
-/// connections through the leader proxy, which need descriptors, too.
-pub(super) fn client_connections_max(configured: usize, proxied: usize) -> usize {
-    let configured_all = configured as u64;
-    // A proxied connection has a socket on each side.
-    let reserved = RESERVED + 2 * proxied as u64;
-    let mut limit = getrlimit(Resource::Nofile);
-    let wanted = configured_all.saturating_add(reserved);
+/// Descriptors for files, other nodes and operators.
+const RESERVED: usize = 128;
+/// Clients may always have this many connections, even if too few descriptors remain.
+const CONNECTIONS_MIN: usize = 16;
+
+/// Connections that the listeners may have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ConnectionLimits {
+    pub(super) clients: usize,
+    /// `None` without `listen.http`.
+    pub(super) http: Option<ApiLimits>,
+}
+
+impl ConnectionLimits {
+    /// Raises the limit of this process, if the operating system allows it. Returns the configured limits,
+    /// or lower ones that fit.
+    pub(super) fn reserve(config: &Config) -> Self {
+        let configured = Self {
+            clients: config.gateway.connections_max as usize,
+            http: config.listen.http.map(|_| ApiLimits::new(config.http.streams_max as usize)),
+        };
+        // A proxied connection has a socket on each side.
+        let proxied = config.listen.leader_proxy.map_or(0, |_| 2 * leader_proxy::CONNECTIONS_MAX);
+        let reserved = RESERVED + proxied;
+        let wanted = configured.descriptors() + reserved;
+        let descriptors = raise_limit(wanted);
+        let allowed = configured.within(descriptors.saturating_sub(reserved));
+        if allowed.clients < configured.clients {
+            tracing::warn!(
+                configured = configured.clients,
+                descriptors,
+                wanted,
+                "the limit of file descriptors (ulimit -n) allows only {} client connections, \
+                 fewer than gateway.connections-max",
+                allowed.clients
+            );
+        }
+        if let Some(http) = allowed.http.filter(|_| allowed.http != configured.http) {
+            tracing::warn!(
+                configured = config.http.streams_max,
+                descriptors,
+                wanted,
+                "the limit of file descriptors (ulimit -n) allows only {} HTTP streams (http.streams-max), \
+                 and {} other HTTP connections",
+                http.streams,
+                http.calls
+            );
+        }
+        allowed
+    }
+
+    fn descriptors(self) -> usize {
+        self.clients + self.http.map_or(0, ApiLimits::descriptors)
+    }
+
+    /// Returns the limits that fit into `descriptors`. If both need more, HTTP gets two thirds.
+    fn within(self, descriptors: usize) -> Self {
+        let for_http = descriptors.saturating_sub(self.clients).max(descriptors / 3 * 2);
+        let http = self.http.map(|http| http.within(for_http));
+        let for_clients = descriptors.saturating_sub(http.map_or(0, ApiLimits::descriptors));
+        Self { clients: self.clients.min(for_clients.max(CONNECTIONS_MIN)), http }
+    }
+}
+
+/// Raises the limit towards `wanted`, and returns it.
+fn raise_limit(wanted: usize) -> usize {
+    let (mut limit, wanted) = (getrlimit(Resource::Nofile), wanted as u64);
     if limit.current.is_some_and(|current| current < wanted) {
         let raised = Rlimit {
             current: Some(limit.maximum.map_or(wanted, |maximum| maximum.min(wanted))),
@@ -25,39 +83,35 @@ pub(super) fn client_connections_max(configured: usize, proxied: usize) -> usize
             limit = raised;
         }
     }
-    let allowed = fitting(configured_all, limit.current, reserved);
-    if allowed < configured_all {
-        tracing::warn!(
-            configured,
-            descriptors = limit.current,
-            "the limit of file descriptors (ulimit -n) allows only {allowed} client connections, \
-             fewer than gateway.connections-max"
-        );
-    }
-    usize::try_from(allowed).unwrap_or(configured)
-}
-
-/// Returns the connections that fit into a limit of `descriptors` beside the `reserved` ones.
-/// `None` means no limit.
-fn fitting(configured: u64, descriptors: Option<u64>, reserved: u64) -> u64 {
-    let Some(descriptors) = descriptors else {
-        return configured;
-    };
-    let free = descriptors.saturating_sub(reserved).max(CONNECTIONS_MIN);
-    configured.min(free)
+    limit.current.and_then(|current| usize::try_from(current).ok()).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
     use super::*;
 
     #[test]
     fn clients_cannot_use_the_reserved_descriptors() {
-        assert_eq!(fitting(10_000, None, RESERVED), 10_000);
-        assert_eq!(fitting(10_000, Some(1 << 20), RESERVED), 10_000);
-        assert_eq!(fitting(10_000, Some(1024), RESERVED), 1024 - RESERVED);
-        assert_eq!(fitting(100, Some(1024), RESERVED), 100);
-        assert_eq!(fitting(10_000, Some(64), RESERVED), CONNECTIONS_MIN);
-        assert_eq!(fitting(1, Some(64), RESERVED), 1);
+        let fitting = |clients, free| ConnectionLimits { clients, http: None }.within(free).clients;
+        assert_eq!(fitting(10_000, usize::MAX), 10_000);
+        assert_eq!(fitting(10_000, 896), 896);
+        assert_eq!(fitting(100, 896), 100);
+        assert_eq!(fitting(10_000, 0), CONNECTIONS_MIN);
+        assert_eq!(fitting(1, 0), 1);
+    }
+
+    #[test]
+    fn each_kind_of_connection_gets_its_share_of_few_descriptors() {
+        for streams in [4096, 10_000, 1_000_000] {
+            let configured =
+                ConnectionLimits { clients: 10_000, http: Some(ApiLimits::new(streams)) };
+            assert_eq!(configured.within(configured.descriptors()), configured);
+            let allowed = configured.within(896);
+            let http = allowed.http.unwrap();
+            assert!(allowed.descriptors() <= 896, "{allowed:?}");
+            assert!(allowed.clients > 250 && http.streams > 250 && http.calls > 50, "{allowed:?}");
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use openraft::entry::EntryPayload;
 use quorate_core::state::Fault;
+use quorate_runtime::drive::Instant;
 use quorate_storage::state::StateStore;
 use tokio::sync::watch;
 
@@ -21,6 +22,8 @@ pub struct ApplyStatus {
     applied: watch::Sender<u64>,
     /// Index of the newest entry from a leader that may activate a module.
     activation: Mutex<Option<u64>>,
+    /// The highest commit index that a leader has sent, and the time of the last message with one.
+    leader_commit: Mutex<Option<(u64, Instant)>>,
     migration_step: watch::Sender<Option<u32>>,
     consistency_checks: ConsistencyChecks,
     first_module_refusal: Mutex<Option<String>>,
@@ -36,6 +39,7 @@ impl Default for ApplyStatus {
             hashes: Mutex::default(),
             applied: watch::Sender::new(0),
             activation: Mutex::default(),
+            leader_commit: Mutex::default(),
             migration_step: watch::Sender::new(None),
             consistency_checks: ConsistencyChecks::default(),
             first_module_refusal: Mutex::default(),
@@ -97,6 +101,19 @@ impl ApplyStatus {
     pub async fn wait_for_activation(&self) {
         let Some(index) = *lock(&self.activation) else { return };
         self.wait_briefly_for(index).await;
+    }
+
+    /// Returns the index that this follower must apply to have the leader's module, and the time at which it
+    /// last heard of that. Returns `None` if no leader has sent its commit index yet.
+    pub fn index_with_leaders_module(&self) -> Option<(u64, Instant)> {
+        let (committed, heard_at) = (*lock(&self.leader_commit))?;
+        Some((committed.max(lock(&self.activation).unwrap_or(0)), heard_at))
+    }
+
+    /// Records the commit index in a message from a leader.
+    pub(crate) fn note_leader_commit(&self, index: Option<u64>, now: Instant) {
+        let mut known = lock(&self.leader_commit);
+        *known = index.max(known.map(|(index, _)| index)).map(|index| (index, now));
     }
 
     /// Looks for activations among entries from a leader.

@@ -64,6 +64,16 @@ impl SecretKey {
         PublicKey(self.0.public_key().to_bytes())
     }
 
+    /// Returns the key with these bytes.
+    pub fn from_bytes(bytes: [u8; KEY_BYTES]) -> Self {
+        Self(bytes.into())
+    }
+
+    /// Returns the bytes of the key.
+    pub fn to_bytes(&self) -> [u8; KEY_BYTES] {
+        self.0.to_bytes()
+    }
+
     pub(super) const fn as_box_key(&self) -> &crypto_box::SecretKey {
         &self.0
     }
