@@ -80,7 +80,7 @@ fn make_keys(folder: &Path, nodes: u16) -> Result<(), Box<CliError>> {
     }
     let keys = ClusterFolder::create(folder)?;
     keys.add_operator(FIRST_OPERATOR, false)?;
-    (1..=nodes).try_for_each(|id| keys.add_node(u64::from(id), None).map(drop))
+    (1..=nodes).try_for_each(|id| keys.add_node(u64::from(id), "127.0.0.1", None).map(drop))
 }
 
 async fn cluster(args: &DevArgs, data: &Path) -> Result<Exit, Box<CliError>> {

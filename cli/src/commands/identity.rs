@@ -71,7 +71,7 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result<Exit, Box<CliErro
     );
     cluster.add_operator(FIRST_OPERATOR, false)?;
     for (id, host) in nodes() {
-        cluster.add_node(id, Some(&node_config(host, name, id, &members)))?;
+        cluster.add_node(id, &host.to_string(), Some(&node_config(host, name, id, &members)))?;
     }
     let endpoints: Vec<String> =
         nodes().map(|(_, host)| format!("tcp://{}", host.with_port(CLIENT_PORT))).collect();

@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use quorate_node::identity::{AUTHORITIES, CERTIFICATE, CLIENTS, CURVE_KEYS, FILE_BYTES_MAX, KEY};
-use quorate_raft::network::tls::{ANY_NODE, node_name};
+use quorate_raft::network::tls::{node_name, node_names};
 use quorate_zmtp::curve::SecretKey;
 
 use super::authority::{Authority, generate_key};
@@ -58,9 +58,14 @@ impl ClusterFolder {
 
     /// Creates the folder of a node, with its identity and perhaps its configuration. Returns the
     /// folder.
-    pub(crate) fn add_node(&self, id: u64, config: Option<&str>) -> Result<PathBuf, Box<CliError>> {
+    pub(crate) fn add_node(
+        &self,
+        id: u64,
+        host: &str,
+        config: Option<&str>,
+    ) -> Result<PathBuf, Box<CliError>> {
         let folder = self.path.join(node_name(id));
-        self.create_certified(&folder, &[ANY_NODE.to_owned(), node_name(id)])?;
+        self.create_certified(&folder, &node_names(id, host))?;
         self.copy(&[CURVE_KEYS, CLIENTS], &folder)?;
         if let Some(config) = config {
             create_file(&folder.join("quorate.toml"), config)?;
@@ -132,7 +137,9 @@ impl ClusterFolder {
             if !certificate.exists() {
                 continue;
             }
-            let names = read_tls(&folder)?.names();
+            let tls = read_tls(&folder)?;
+            let addresses = tls.addresses().into_iter().map(|address| address.to_string());
+            let names: Vec<String> = addresses.chain(tls.names()).collect();
             let key = read_text(&folder.join(KEY), FILE_BYTES_MAX)?;
             replace_file(&certificate, &self.authority.sign(&key, &names)?)?;
             renewed.push(name.to_owned());

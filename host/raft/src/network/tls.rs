@@ -1,10 +1,12 @@
 //! Mutual TLS between nodes, and between operators and nodes.
 //!
-//! Both sides show a certificate of the cluster's own certificate authority. A certificate has names
-//! and no addresses, so it stays valid if a server moves. A node has the names `node` and `node-2`.
+//! Both sides show a certificate of the cluster's own certificate authority. They check only the
+//! names `node` and `node-2`, so a certificate stays valid if a server moves. The host in the
+//! certificate of a node is for clients of the HTTP API.
 
 use std::fmt;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +35,17 @@ pub fn node_name(node: NodeId) -> String {
 /// Returns the node that a certificate with these names belongs to.
 pub fn named_node(names: &[String]) -> Option<NodeId> {
     names.iter().find_map(|name| name.strip_prefix(ANY_NODE)?.strip_prefix('-')?.parse().ok())
+}
+
+/// Returns the names for the certificate of a node. `host` is left out if no certificate can have it,
+/// or if it is the name of a node or an operator, whose rights it would give.
+pub fn node_names(node: NodeId, host: &str) -> Vec<String> {
+    let host = [host.trim_matches(['[', ']']).to_ascii_lowercase()];
+    let is_reserved = host[0] == ANY_NODE
+        || named_node(&host).is_some()
+        || [".admin", ".viewer"].iter().any(|role| host[0].ends_with(role));
+    let host = host.into_iter().filter(|it| !is_reserved && ServerName::try_from(&**it).is_ok());
+    [ANY_NODE.to_owned()].into_iter().chain(host).chain([node_name(node)]).collect()
 }
 
 /// The certificate and key of this process, and the authorities that it trusts. Cheap to clone.
@@ -117,6 +130,21 @@ impl Tls {
     /// Returns the names in the own certificate.
     pub fn names(&self) -> Vec<String> {
         self.certificates.first().map(names).unwrap_or_default()
+    }
+
+    /// Returns the IP addresses in the own certificate.
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        let Some(own) = self.certificates.first() else { return Vec::new() };
+        let Ok(certificate) = webpki::EndEntityCert::try_from(own) else { return Vec::new() };
+        // webpki can check an address, but not list them. In DER, one follows 0x87 and its length.
+        let address = |at: usize| match &own[at..] {
+            [0x87, 4, rest @ ..] => rest.first_chunk::<4>().copied().map(IpAddr::from),
+            [0x87, 16, rest @ ..] => rest.first_chunk::<16>().copied().map(IpAddr::from),
+            _ => None,
+        };
+        let is_named =
+            |ip: &IpAddr| certificate.verify_is_valid_for_subject_name(&(*ip).into()).is_ok();
+        (0..own.len()).filter_map(address).filter(is_named).collect()
     }
 
     /// Checks that the others accept the own certificate.

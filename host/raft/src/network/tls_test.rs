@@ -62,3 +62,12 @@ fn own_certificate_is_checked() {
     assert!(foreign.check(at(1_988_150_000)).is_err());
     assert_eq!(named_node(&["node".to_owned(), "node-2.admin".to_owned()]), None);
 }
+
+#[test]
+fn host_of_a_node_gives_no_other_rights() {
+    assert_eq!(node_names(2, "DB.example"), ["node", "db.example", "node-2"]);
+    assert_eq!(node_names(2, "[::1]"), ["node", "::1", "node-2"]);
+    for host in ["Node-3", "node", "alice.admin", "bob.viewer", "*.example"] {
+        assert_eq!(node_names(2, host), ["node", "node-2"], "{host}");
+    }
+}
