@@ -30,18 +30,20 @@ function simpleType(field) {
   return isSimple ? types[0] : null;
 }
 
-/** Creates the input of a field. `read` returns its value, or undefined if it is empty. */
+/** Creates the input of a field. `read` returns its JSON text, or undefined if it is empty. */
 function input(schema, name, content, isRequired, changed) {
   const field = resolve(schema, content);
   const type = simpleType(field);
   const properties = { name, oninput: changed, autocomplete: "off", spellcheck: "false" };
   const element = create("input", type === "boolean" ? { ...properties, type: "checkbox" } : properties);
   const read = () => {
-    if (type === "boolean") return element.checked;
+    if (type === "boolean") return String(element.checked);
     if (element.value === "" && !isRequired) return undefined;
-    if (type === "string") return element.value;
-    // Other values are JSON. Numbers keep all their digits, unlike those of JavaScript.
-    return element.value === "" ? null : JSON.rawJSON?.(element.value) ?? JSON.parse(element.value);
+    if (type === "string") return JSON.stringify(element.value);
+    if (element.value === "") return "null";
+    // Other values are JSON. Their text is only checked, because JavaScript would round numbers.
+    JSON.parse(element.value);
+    return element.value.trim();
   };
   const hint = [type ?? "JSON", isRequired ? "" : "optional", field.description ?? ""].filter(Boolean).join(", ");
   const label = create("label", {}, create("span", {}, name, create("small", {}, ` ${hint}`)), element);
@@ -64,8 +66,9 @@ export function fillForm(element, schema, kind, show) {
     const changed = () => {
       try {
         const values = inputs.map((input) => [input.name, input.read()]).filter(([, value]) => value !== undefined);
-        const whole = isObject ? Object.fromEntries(values) : values[0]?.[1];
-        show(JSON.stringify(content === null ? name : { [name]: whole }));
+        const object = (entries) => `{${entries.map(([key, json]) => `${JSON.stringify(key)}:${json}`)}}`;
+        const whole = isObject ? object(values) : values[0]?.[1];
+        show(content === null ? JSON.stringify(name) : object([[name, whole]]));
       } catch {
         // The user is still typing.
       }

@@ -1,11 +1,12 @@
 //! Commands and queries by name: `set key=a value=1`. The schema of the active module says which
 //! ones there are, and which fields they have.
 
+use std::collections::BTreeMap;
+
 use quorate_node::admin::PayloadKind;
 use quorate_schema::{Field, Operation, Schema, Type};
 use serde::Serialize;
-use serde_json::value::RawValue;
-use serde_json::{Map, Number, Value};
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
 use crate::args::GlobalArgs;
@@ -178,7 +179,7 @@ fn placeholder(schema: &Schema, ty: &Type) -> String {
         Type::Any | Type::List(_) | Type::Tuple(_) | Type::Map(_) | Type::Object(_) => {
             "JSON".to_owned()
         }
-        Type::Named(_) => "JSON".to_owned(),
+        Type::Named(_) | Type::All(_) => "JSON".to_owned(),
     }
 }
 
@@ -236,7 +237,7 @@ pub(crate) fn to_json(
     let usage = || format!("{} {}", kind.program(), usage(schema, operation));
     let content = match operation.argument {
         None => match values.first() {
-            None => Value::Null,
+            None => return Ok(json(name)),
             Some(value) => {
                 return Err(CliError::input(format!("{name} has no fields, but got `{value}`")));
             }
@@ -253,11 +254,11 @@ pub(crate) fn to_json(
             }
         },
     };
-    let payload = match operation.argument {
-        None => Value::String(name.clone()),
-        Some(_) => Value::Object(Map::from_iter([(name.clone(), content)])),
-    };
-    Ok(serde_json::value::to_raw_value(&payload).expect("it is JSON"))
+    Ok(json(&BTreeMap::from([(name, content)])))
+}
+
+fn json(value: &(impl Serialize + ?Sized)) -> Box<RawValue> {
+    to_raw_value(value).expect("it is JSON")
 }
 
 fn parse_fields(
@@ -265,8 +266,8 @@ fn parse_fields(
     name: &str,
     fields: &[Field],
     values: &[String],
-) -> Result<Value, String> {
-    let mut object = Map::new();
+) -> Result<Box<RawValue>, String> {
+    let mut object = BTreeMap::new();
     for assigned in values {
         let Some((key, value)) = assigned.split_once('=') else {
             return Err(format!("expected FIELD=VALUE, not `{assigned}`"));
@@ -289,31 +290,39 @@ fn parse_fields(
         .map(|field| assignment(schema, field))
         .collect();
     if missing.is_empty() {
-        Ok(Value::Object(object))
+        Ok(json(&object))
     } else {
         Err(format!("{name} also needs {}", missing.join(" ")))
     }
 }
 
 /// Converts the text of an argument. Text needs no quotes; lists and objects are JSON.
-fn parse_value(schema: &Schema, ty: &Type, text: &str) -> Option<Value> {
+/// Numbers keep their digits, which `serde_json::Value` would round.
+fn parse_value(schema: &Schema, ty: &Type, text: &str) -> Option<Box<RawValue>> {
+    let written = |is_first: fn(char) -> bool| {
+        serde_json::from_str::<Box<RawValue>>(text).ok().filter(|it| it.get().starts_with(is_first))
+    };
     match schema.resolve(ty) {
-        Type::Text => Some(text.into()),
-        Type::Constant(constant) => (constant == text).then(|| text.into()),
-        Type::Null => (text == "null").then_some(Value::Null),
-        Type::Boolean => text.parse().ok().map(Value::Bool),
+        Type::Text => Some(json(text)),
+        Type::Constant(constant) => (constant == text).then(|| json(text)),
+        Type::Null => (text == "null").then(|| json(&())),
+        Type::Boolean => text.parse::<bool>().ok().map(|value| json(&value)),
+        // `Type` cannot hold the range of an integer with 128 bits. The module checks it.
+        Type::Integer { min, max } if *max > u64::MAX.into() => match text.parse::<i128>() {
+            Ok(number) => (*min < 0 || number >= *min).then(|| json(&number)),
+            Err(_) => text.parse::<u128>().ok().map(|number| json(&number)),
+        },
         Type::Integer { min, max } => {
             let number: i128 = text.parse().ok()?;
-            let number = Some(number).filter(|number| (min..=max).contains(&number))?;
-            Number::from_i128(number).map(Value::Number)
+            (min..=max).contains(&&number).then(|| json(&number))
         }
-        Type::Number => serde_json::from_str(text).ok().map(Value::Number),
+        Type::Number => written(|first| first == '-' || first.is_ascii_digit()),
         Type::OneOf(variants) => {
             variants.iter().find_map(|variant| parse_value(schema, &variant.ty, text))
         }
-        Type::Any | Type::Named(_) => serde_json::from_str(text).ok(),
-        Type::List(_) | Type::Tuple(_) => serde_json::from_str(text).ok().filter(Value::is_array),
-        Type::Map(_) | Type::Object(_) => serde_json::from_str(text).ok().filter(Value::is_object),
+        Type::Any | Type::Named(_) | Type::All(_) => written(|_| true),
+        Type::List(_) | Type::Tuple(_) => written(|first| first == '['),
+        Type::Map(_) | Type::Object(_) => written(|first| first == '{'),
     }
 }
 
@@ -372,6 +381,20 @@ mod tests {
             ("reset 5", "reset has no fields, but got `5`"),
         ] {
             assert_eq!(converted(COUNTER, CallKind::Command, line), json, "{line}");
+        }
+    }
+
+    #[test]
+    fn numbers_keep_all_their_digits() {
+        let schema = Schema::of_module(KV).expect("the schema is valid").expect("there is one");
+        let wide = Type::Integer { min: -(1 << 125), max: 1 << 125 };
+        for (ty, text) in [
+            (&wide, i128::MIN.to_string()),
+            (&wide, u128::MAX.to_string()),
+            (&Type::List(Box::new(wide.clone())), "[18455751272964304953]".to_owned()),
+            (&Type::Number, "0.30000000000000000001".to_owned()),
+        ] {
+            assert_eq!(parse_value(&schema, ty, &text).expect("it is valid").get(), text);
         }
     }
 

@@ -1,11 +1,11 @@
 //! Makes one schema from the two parts that quorate-guest returns: the types that clients send, and
 //! those that they receive.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use crate::Error;
+use crate::{Error, types};
 
 const DEFINITIONS: &str = "$defs";
 /// Path of the named types in references.
@@ -41,10 +41,21 @@ pub(crate) fn document(parts: Value) -> Result<Map<String, Value>, Error> {
         }
         renamed = found;
     }
+    // The module may have a type with the new name, such as `JobOutput`.
+    let is_taken =
+        |name: &String| sent_types.contains_key(name) || received_types.contains_key(name);
+    let suffix = |name: &String| {
+        let mut suffix = RECEIVED.to_owned();
+        while is_taken(&format!("{name}{suffix}")) {
+            suffix.push('_');
+        }
+        (name.clone(), suffix)
+    };
+    let renamed: BTreeMap<String, String> = renamed.iter().map(suffix).collect();
     let mut types = sent_types;
     for (name, mut schema) in received_types {
         rename(&mut schema, &renamed);
-        let suffix = if renamed.contains(&name) { RECEIVED } else { "" };
+        let suffix = renamed.get(&name).map_or("", String::as_str);
         types.insert(format!("{name}{suffix}"), schema);
     }
     for (kind, mut schema) in received {
@@ -70,8 +81,7 @@ fn check_names(types: &Map<String, Value>) -> Result<(), Error> {
 }
 
 fn referred(key: &str, value: &Value) -> Option<String> {
-    let name = value.as_str().filter(|_| key == "$ref")?.strip_prefix(REFERENCE)?;
-    Some(name.to_owned())
+    value.as_str().filter(|it| key == "$ref" && it.starts_with(REFERENCE)).map(types::referred)
 }
 
 fn refers_to(schema: &Value, names: &BTreeSet<String>) -> bool {
@@ -85,13 +95,14 @@ fn refers_to(schema: &Value, names: &BTreeSet<String>) -> bool {
     }
 }
 
-fn rename(schema: &mut Value, names: &BTreeSet<String>) {
+/// `names` has the suffix for each name.
+fn rename(schema: &mut Value, names: &BTreeMap<String, String>) {
     match schema {
         Value::Object(fields) => {
             for (key, value) in fields {
-                match referred(key, value).filter(|name| names.contains(name)) {
-                    Some(name) => *value = format!("{REFERENCE}{name}{RECEIVED}").into(),
-                    None => rename(value, names),
+                match (referred(key, value).and_then(|name| names.get(&name)), value) {
+                    (Some(suffix), Value::String(reference)) => reference.push_str(suffix),
+                    (_, other) => rename(other, names),
                 }
             }
         }
@@ -130,6 +141,15 @@ mod tests {
             },
         });
         assert_eq!(document, Some(expected));
+    }
+
+    #[test]
+    fn received_type_does_not_replace_another_type() {
+        let received = json!({ "Job": { "type": "null" }, "JobOutput": { "type": "string" } });
+        let parts =
+            json!({ "sent": { "$defs": { "Job": {} } }, "received": { "$defs": received } });
+        let types = json!({ "Job": {}, "JobOutput": { "type": "string" }, "JobOutput_": { "type": "null" } });
+        assert_eq!(document(parts).map(Value::Object).ok(), Some(json!({ "$defs": types })));
     }
 
     #[test]

@@ -265,6 +265,7 @@ fn name(ty: &Type) -> String {
         Type::List(_) | Type::Tuple(_) => "list".to_owned(),
         Type::Map(_) | Type::Object(_) => "object".to_owned(),
         Type::Named(name) => name.clone(),
+        Type::All(_) => name(ty.outline()),
         Type::OneOf(variants) => {
             let names: Vec<String> = variants.iter().map(|variant| name(&variant.ty)).collect();
             names.join(" or ")

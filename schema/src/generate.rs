@@ -1,11 +1,19 @@
 //! Clients for other languages, each in one file with its runtime.
+//!
+//! Programs must compile with every later client of the same module. So a name or a type that a
+//! release has generated stays, and better types come only with [`Precision::Exact`].
 
+mod check;
+mod merge;
+mod names;
 mod python;
+mod shapes;
 mod typescript;
 
-use std::collections::BTreeSet;
+use crate::{Error, Field, Operation, Schema, Type};
 
-use crate::{Field, Operation, Schema, Type};
+/// JavaScript represents all integers up to this one: 2^53 - 1.
+const SAFE_INTEGER_MAX: i128 = (1 << 53) - 1;
 
 /// Language of a generated client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,13 +22,73 @@ pub enum Language {
     Python,
 }
 
+/// Choice of types in a generated client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Precision {
+    /// Integers are `number`, tuples are lists in Python, and flattened parts are not checked.
+    Loose,
+    /// Wide integers are `bigint`, and tuples and flattened parts have their own types.
+    Exact,
+}
+
 impl Schema {
     /// Returns the source of a typed client.
-    pub fn client(&self, language: Language) -> String {
-        match language {
-            Language::TypeScript => typescript::client(self),
-            Language::Python => python::client(self),
+    ///
+    /// # Errors
+    /// The schema has a type or a name that no client can have.
+    pub fn client(&self, language: Language, precision: Precision) -> Result<String, Error> {
+        self.check().map_err(Error::NoClient)?;
+        Ok(match language {
+            Language::TypeScript => typescript::client(self, precision),
+            Language::Python => python::client(self, precision),
+        })
+    }
+
+    /// Returns the places whose type depends on the [`Precision`], such as `Job.id`.
+    pub fn loose_places(&self, language: Language) -> Vec<String> {
+        let mut places = Vec::new();
+        self.visit(&mut |place, ty| {
+            let is_loose = match ty {
+                Type::All(_) => true,
+                Type::Tuple(_) => language == Language::Python,
+                _ => language == Language::TypeScript && is_wide(ty),
+            };
+            if is_loose && !places.iter().any(|known| known == place) {
+                places.push(place.to_owned());
+            }
+        });
+        places
+    }
+
+    fn payloads(&self) -> [(&'static str, &Type); 5] {
+        [
+            ("command", &self.command),
+            ("response", &self.response),
+            ("query", &self.query),
+            ("answer", &self.answer),
+            ("request", &self.request),
+        ]
+    }
+
+    /// Returns the payloads and the named types.
+    fn roots(&self) -> impl Iterator<Item = (&str, &Type)> {
+        let named = self.types.iter().map(|(name, definition)| (name.as_str(), &definition.ty));
+        self.payloads().into_iter().chain(named)
+    }
+
+    /// Calls `visitor` with each type and its place.
+    fn visit(&self, visitor: &mut dyn FnMut(&str, &Type)) {
+        fn visit(place: &str, ty: &Type, visitor: &mut dyn FnMut(&str, &Type)) {
+            visitor(place, ty);
+            if let Type::Object(fields) = ty {
+                for field in fields {
+                    visit(&format!("{place}.{}", field.name), &field.ty, visitor);
+                }
+            } else {
+                children(ty).into_iter().for_each(|child| visit(place, child, visitor));
+            }
         }
+        self.roots().for_each(|(place, ty)| visit(place, ty, visitor));
     }
 
     /// Returns the type that a call of `operation` returns. Its name is that of the variant, or `None`
@@ -37,23 +105,111 @@ impl Schema {
     }
 }
 
-/// Returns `name`, with `_` if it is reserved in the generated file.
-fn unreserved(mut name: String, reserved: &[&str]) -> String {
-    // Generated names with the same letters, such as `a-b` and `a_b`, do not occur together in Rust.
-    if reserved.contains(&name.as_str()) || name.starts_with(|char: char| char.is_ascii_digit()) {
-        name.push('_');
+/// Returns the types that are written within a type.
+fn children(ty: &Type) -> Vec<&Type> {
+    match ty {
+        Type::List(item) | Type::Map(item) => vec![item],
+        Type::Tuple(items) | Type::All(items) => items.iter().collect(),
+        Type::Object(fields) => fields.iter().map(|field| &field.ty).collect(),
+        Type::OneOf(variants) => variants.iter().map(|variant| &variant.ty).collect(),
+        _ => Vec::new(),
     }
-    name
 }
 
-/// Returns a name that is not in `used`, and adds it.
-fn unused(mut name: String, used: &mut BTreeSet<String>) -> String {
-    while !used.insert(name.clone()) {
-        name.push('_');
-    }
-    name
+/// Returns true for an integer that may be too large for a float.
+fn is_wide(ty: &Type) -> bool {
+    matches!(ty, Type::Integer { min, max } if *min < -SAFE_INTEGER_MAX || *max > SAFE_INTEGER_MAX)
 }
 
 fn has_required(fields: &[Field]) -> bool {
     fields.iter().any(|field| field.is_required)
+}
+
+/// Joins different types with `|`. `never` is the type without values.
+fn union(types: impl IntoIterator<Item = String>, never: &str) -> String {
+    let mut different = Vec::new();
+    for ty in types {
+        if !different.contains(&ty) {
+            different.push(ty);
+        }
+    }
+    if different.is_empty() { never.to_owned() } else { different.join(" | ") }
+}
+
+/// Returns a string literal that is valid in both languages.
+fn quoted(text: &str) -> String {
+    let json = serde_json::Value::from(text).to_string();
+    json.replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029")
+}
+
+/// Returns the lines of a text for a comment, without characters that could end it.
+fn comment_lines(text: &str) -> Vec<String> {
+    let is_special = |char: char| char.is_control() || matches!(char, '\u{2028}' | '\u{2029}');
+    text.lines().map(|line| line.replace(is_special, " ").trim_end().to_owned()).collect()
+}
+
+/// Returns the first sentence of a client.
+fn heading(schema: &Schema, language: &str, precision: Precision) -> String {
+    let module = comment_lines(&format!("{} {}", schema.name, schema.version)).join(" ");
+    let flag = if precision == Precision::Exact { " --exact" } else { "" };
+    format!("Client of {module}, written by `quorate generate {language}{flag}`. Do not edit.")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn schema(command: Value, types: Value) -> Schema {
+        let document = json!({
+            "name": "test", "version": "0.1.0", "command": command, "response": null,
+            "query": null, "answer": null, "request": null, "$defs": types,
+        });
+        Schema::parse(document.to_string().as_bytes()).expect("the schema is valid")
+    }
+
+    #[test]
+    fn loose_places_depend_on_the_language() {
+        let wide = json!({ "type": "integer", "format": "uint64" });
+        let job = json!({ "type": "object", "properties": {
+            "id": wide,
+            "attempt": { "type": "integer", "format": "int64", "minimum": 0, "maximum": 9 },
+            "pair": { "type": "array", "prefixItems": [true, true] },
+            "tags": { "type": "object", "properties": { "a": true }, "additionalProperties": true },
+            "next": { "$ref": "#/$defs/Job" },
+        } });
+        let schema = schema(json!({ "anyOf": [wide, wide] }), json!({ "Job": job }));
+        assert_eq!(schema.loose_places(Language::TypeScript), ["command", "Job.id", "Job.tags"]);
+        assert_eq!(schema.loose_places(Language::Python), ["Job.pair", "Job.tags"]);
+    }
+
+    #[test]
+    fn schema_without_a_client_is_refused_with_the_cause() {
+        let named = json!({ "$ref": "#/$defs/A" });
+        let object = |field: &Value| json!({ "type": "object", "properties": { "a": field } });
+        let flattened = json!({ "allOf": [named, object(&json!(true))] });
+        let many = vec![json!({ "oneOf": [object(&json!(true)), object(&json!(false))] }); 20];
+        for (command, types, cause) in [
+            (&named, json!({}), "command refers to the type `A`, which does not exist"),
+            (&named, json!({ "A": { "anyOf": [named, { "type": "null" }] } }), "`A` is its own"),
+            (&named, json!({ "A": object(&flattened) }), "A is too complex"),
+            (&json!({ "allOf": many }), json!({}), "command is too complex"),
+            (&json!({ "enum": ["a", ".."] }), json!({}), "a URL cannot have the name `..`"),
+        ] {
+            let client = schema(command.clone(), types).client(Language::Python, Precision::Loose);
+            let error = client.err().map(|error| error.to_string()).unwrap_or_default();
+            assert!(error.contains(cause), "{cause}: {error}");
+        }
+    }
+
+    #[test]
+    fn variants_with_a_tag_are_not_commands_of_their_own() {
+        let variant = |name| {
+            let properties = json!({ "kind": { "const": name } });
+            json!({ "type": "object", "properties": properties, "required": ["kind"] })
+        };
+        let schema = schema(json!({ "oneOf": [variant("on"), variant("off")] }), json!({}));
+        assert_eq!(schema.commands(), []);
+    }
 }

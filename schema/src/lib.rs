@@ -8,17 +8,16 @@
 mod assemble;
 mod changes;
 mod generate;
-mod large_integers;
 mod openapi;
 mod section;
 mod types;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
 pub use changes::{Change, Impact};
-pub use generate::Language;
+pub use generate::{Language, Precision};
 pub use section::SECTION;
 pub use types::{Definition, Field, Type, Variant};
 
@@ -35,6 +34,8 @@ pub enum Error {
     Present,
     #[error("two types are named `{0}`; rename one with #[schemars(rename = \"...\")]")]
     SameName(String),
+    #[error("the module cannot have a typed client: {0}")]
+    NoClient(String),
 }
 
 /// The schema of a module.
@@ -105,11 +106,11 @@ impl Schema {
         &self.document
     }
 
-    /// Follows the name of a type.
+    /// Follows the name of a type, and leaves out its flattened parts.
     pub fn resolve<'a>(&'a self, mut ty: &'a Type) -> &'a Type {
         // The limit is for a type that is only its own name.
         for _ in 0..16 {
-            match ty {
+            match ty.outline() {
                 Type::Named(name) => match self.types.get(name) {
                     Some(definition) => ty = &definition.ty,
                     None => return &Type::Any,
@@ -144,7 +145,11 @@ impl Schema {
         let Type::OneOf(variants) = self.resolve(ty) else {
             return Vec::new();
         };
-        variants.iter().map(Variant::operation).collect::<Option<_>>().unwrap_or_default()
+        // With `#[serde(tag = "kind")]`, all variants without fields look like `{"kind":content}`.
+        let mut names = BTreeSet::new();
+        let operations = variants.iter().map(Variant::operation);
+        let operations = operations.map(|operation| operation.filter(|it| names.insert(it.name)));
+        operations.collect::<Option<_>>().unwrap_or_default()
     }
 
     /// Returns the variant of `results` that answers `operation`, if its type names one
@@ -157,6 +162,17 @@ impl Schema {
         let name = operation.variant.returns.as_deref()?;
         self.operations(results).into_iter().find(|result| result.name == name)
     }
+}
+
+/// Returns a name as one segment of a URL's path.
+fn path_segment(name: &str) -> String {
+    let encode = |byte: u8| match byte {
+        b'-' | b'.' | b'_' | b'~' | b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' => {
+            char::from(byte).to_string()
+        }
+        _ => format!("%{byte:02X}"),
+    };
+    name.bytes().map(encode).collect()
 }
 
 /// Returns the code of a module with a schema in a section of its own.

@@ -28,6 +28,19 @@ pub enum Type {
     /// A type of [`Schema::types`](crate::Schema::types).
     Named(String),
     OneOf(Vec<Variant>),
+    /// All of these at once, as `#[serde(flatten)]` and tags make it. The first part is the
+    /// [outline](Self::outline). A [`Map`](Self::Map) describes the keys that no other part has.
+    All(Vec<Type>),
+}
+
+impl Type {
+    /// Returns the type without flattened parts. It allows at least the same values.
+    pub(crate) fn outline(&self) -> &Self {
+        match self {
+            Self::All(parts) => parts.first().map_or(&Self::Any, Self::outline),
+            other => other,
+        }
+    }
 }
 
 /// Field of an object.
@@ -75,7 +88,7 @@ impl Variant {
 
     /// Returns the variant as `"name"` or `{"name":content}`. `None` if it has another form.
     pub(crate) fn operation(&self) -> Option<Operation<'_>> {
-        match &self.ty {
+        match self.ty.outline() {
             Type::Constant(name) => Some(Operation { name, argument: None, variant: self }),
             Type::Object(fields) => match &fields[..] {
                 [field] if field.is_required => {
@@ -93,23 +106,60 @@ pub(crate) fn parse(schema: &Value) -> Type {
     let Value::Object(fields) = schema else {
         return Type::Any;
     };
-    if let Some(reference) = fields.get("$ref").and_then(Value::as_str) {
-        return Type::Named(reference.rsplit('/').next().unwrap_or_default().to_owned());
-    }
     if let Some(constant) = fields.get("const") {
-        return constant.as_str().map_or(Type::Any, |text| Type::Constant(text.to_owned()));
+        return of_constant(constant);
     }
     if let Some(Value::Array(values)) = fields.get("enum") {
         return Type::OneOf(values.iter().map(constant).collect());
     }
-    let alternatives = fields.get("oneOf").or_else(|| fields.get("anyOf"));
-    if let Some(Value::Array(alternatives)) = alternatives {
+    let list = |name| fields.get(name).and_then(Value::as_array);
+    let has_properties = fields.contains_key("properties");
+    let mut parts = Vec::new();
+    parts.extend(fields.get("$ref").and_then(Value::as_str).map(referred).map(Type::Named));
+    for alternatives in [list("oneOf"), list("anyOf")].into_iter().flatten() {
         // A flattened enum has fields beside its variants.
-        if fields.contains_key("properties") {
-            return Type::Any;
+        if parts.is_empty() && has_properties {
+            parts.push(Type::Any);
         }
-        return Type::OneOf(alternatives.iter().flat_map(variants).collect());
+        parts.push(Type::OneOf(alternatives.iter().flat_map(variants).collect()));
     }
+    if parts.is_empty() || has_properties {
+        parts.push(own_type(fields));
+    } else if fields.get("type").is_some_and(|name| name == "object") {
+        parts.extend(other_keys(fields));
+    }
+    parts.extend(list("allOf").into_iter().flatten().map(parse));
+    if parts.len() == 1 { parts.remove(0) } else { Type::All(parts) }
+}
+
+/// Returns the name in a reference, which is a JSON pointer in a URI.
+pub(crate) fn referred(reference: &str) -> String {
+    let mut rest = reference.rsplit('/').next().unwrap_or_default().as_bytes();
+    let mut bytes = Vec::new();
+    while let Some((byte, after)) = rest.split_first() {
+        let digits = after.get(..2).filter(|_| *byte == b'%');
+        let escaped = digits.and_then(|it| u8::from_str_radix(str::from_utf8(it).ok()?, 16).ok());
+        bytes.push(escaped.unwrap_or(*byte));
+        rest = if escaped.is_some() { &after[2..] } else { after };
+    }
+    String::from_utf8_lossy(&bytes).replace("~1", "/").replace("~0", "~")
+}
+
+fn of_constant(value: &Value) -> Type {
+    let ty = match value {
+        Value::String(text) => return Type::Constant(text.clone()),
+        Value::Array(_) | Value::Object(_) => return Type::Any,
+        Value::Null => Type::Null,
+        Value::Bool(_) => Type::Boolean,
+        Value::Number(number) => {
+            number.as_i128().map_or(Type::Number, |it| Type::Integer { min: it, max: it })
+        }
+    };
+    Type::All(vec![Type::Any, ty])
+}
+
+/// Parses the keyword `type`, and the keywords that belong to it.
+fn own_type(fields: &Map<String, Value>) -> Type {
     match fields.get("type") {
         Some(Value::String(name)) => of_type(name, fields),
         Some(Value::Array(names)) => {
@@ -179,13 +229,7 @@ fn integer(schema: &Map<String, Value>) -> Type {
 fn object(schema: &Map<String, Value>) -> Type {
     let properties = schema.get("properties").and_then(Value::as_object);
     let Some(properties) = properties.filter(|properties| !properties.is_empty()) else {
-        let patterns = schema.get("patternProperties").and_then(Value::as_object);
-        let values = patterns.and_then(|patterns| patterns.values().next());
-        return match values.or_else(|| schema.get("additionalProperties")) {
-            Some(values @ Value::Object(_)) => Type::Map(Box::new(parse(values))),
-            Some(Value::Bool(true)) => Type::Map(Box::new(Type::Any)),
-            _ => Type::Object(Vec::new()),
-        };
+        return other_keys(schema).unwrap_or(Type::Object(Vec::new()));
     };
     let required = schema.get("required").and_then(Value::as_array);
     let is_required =
@@ -201,7 +245,19 @@ fn object(schema: &Map<String, Value>) -> Type {
         .collect();
     // Required fields first, each group by name.
     fields.sort_by_key(|field| !field.is_required);
-    Type::Object(fields)
+    match other_keys(schema) {
+        Some(map) => Type::All(vec![Type::Object(fields), map]),
+        None => Type::Object(fields),
+    }
+}
+
+/// Returns the keys of an object that are not among its fields, as a map.
+fn other_keys(schema: &Map<String, Value>) -> Option<Type> {
+    let patterns = schema.get("patternProperties").and_then(Value::as_object);
+    let values = patterns.and_then(|patterns| patterns.values().next());
+    let values = values.or_else(|| schema.get("additionalProperties"));
+    let values = values.or_else(|| schema.get("unevaluatedProperties"))?;
+    (values != false).then(|| Type::Map(Box::new(parse(values))))
 }
 
 /// Returns the description, without the brackets of links in Rust's documentation.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use quorate_schema::{Language, Schema};
+use quorate_schema::{Language, Precision, Schema};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -26,6 +26,9 @@ pub(crate) struct GenerateArgs {
     /// Compiled module; by default the active one of the cluster
     #[arg(long, value_name = "FILE")]
     module: Option<PathBuf>,
+    /// Use bigint for wide integers, and exact types for tuples and flattened fields
+    #[arg(long)]
+    exact: bool,
     /// Change nothing, and fail if the file is not up to date
     #[arg(long, requires = "out")]
     check: bool,
@@ -64,7 +67,13 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result<Exi
             active_schema(&discover_members(options, deadline).await?, deadline).await?
         }
     };
-    let client = schema.client(args.language.into());
+    let precision = if args.exact { Precision::Exact } else { Precision::Loose };
+    let client = schema
+        .client(args.language.into(), precision)
+        .map_err(|error| CliError::input(error.to_string()))?;
+    if !args.exact && !args.check {
+        warn_of_loose_types(&schema, args.language.into());
+    }
     let Some(out) = args.out.as_ref().filter(|out| args.check || out.as_os_str() != "-") else {
         print(&client)?;
         return Ok(Exit::OK);
@@ -85,16 +94,23 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result<Exi
         commands: schema.commands().len(),
         queries: schema.queries().len(),
     };
-    print_result(&output, GeneratedOutput::text, options)?;
-    let large = schema.large_integers();
-    if args.language == LanguageName::Ts && !args.check && !large.is_empty() {
-        eprintln!(
-            "JavaScript cannot read integers above 2^53. If these can be larger, let the module send \
-             them as text: {}",
-            large.join(", ")
-        );
+    print_result(&output, GeneratedOutput::text, options)
+}
+
+fn warn_of_loose_types(schema: &Schema, language: Language) {
+    let places = schema.loose_places(language);
+    let limits = match language {
+        Language::TypeScript => {
+            "a call with an integer above 2^53 fails, and flattened fields are not checked; \
+             --exact uses bigint and exact types"
+        }
+        Language::Python => {
+            "tuples are lists, and flattened fields are not checked; --exact uses exact types"
+        }
+    };
+    if !places.is_empty() {
+        eprintln!("warning: {limits} for: {}", places.join(", "));
     }
-    Ok(Exit::OK)
 }
 
 impl GeneratedOutput<'_> {

@@ -2,19 +2,28 @@
 
 from __future__ import annotations
 
+import asyncio
+import builtins as _builtins
+import contextlib
 import copy
+import functools
 import http.client
+import io
 import json
+import os
+import socket
+import ssl
 import time
 import urllib.error
+import urllib.parse
 import urllib.request
 import uuid
-from collections.abc import Callable, Iterator
+import weakref
+from collections import abc
 from typing import (
     Any,
     Generic,
     Literal,
-    NotRequired,
     Self,
     TypeAlias,
     TypedDict,
@@ -27,19 +36,25 @@ _Command = TypeVar("_Command")
 _Request = TypeVar("_Request")
 _Result = TypeVar("_Result")
 
-#: A node that is silent for this time is dead, in seconds. Nodes write a line to idle streams every 5 s.
+#: A node that is silent for this time is dead, in seconds. Idle streams get a line every 5 s.
 SILENCE_MAX = 15.0
-#: Content of a command without fields.
-ABSENT = object()
+#: Content of a command without fields, and default of a field that the caller has not given.
+ABSENT: Any = object()
 ADVICE = "; if the module has changed, run `quorate generate` again"
+#: Time limit for closing a session, in seconds.
+_CLOSE_TIME_MAX = 3.0
+_STREAM = "/v1/stream?ack=client"
+_CONNECTION_ERRORS = (OSError, _builtins.EOFError, http.client.HTTPException)
+#: The types of the module, if lists in its JSON must become tuples.
+_SHAPES: dict[str, Any] = {}
 
 
 class QuorateError(Exception):
     """A call that failed.
 
-    `type` is a stable name, such as `application-error`. `applied` tells if the command took effect: "yes",
-    "no" or "unknown". It means nothing after a query. `code` is the error code of the module, if the module
-    refused the call.
+    `type` is a stable name, such as `application-error`. `applied` tells if the command took
+    effect: "yes", "no" or "unknown". It means nothing after a query. `code` is the error code of
+    the module, if the module refused the call.
     """
 
     def __init__(self, type: str, message: str, applied: str, code: int | None = None) -> None:
@@ -49,22 +64,27 @@ class QuorateError(Exception):
         self.code = code
 
 
-class Quorate(Generic[_Command, _Request]):
-    """Calls a module through any node of its cluster.
+class _Client:
+    """The parts that the blocking client and the client for asyncio share."""
 
-    `urls` are the addresses of one or more nodes, such as "http://127.0.0.1:7450". `timeout` is the time limit for
-    a call and its retries, in seconds.
-    """
+    def __init__(
+        self,
+        *urls: str,
+        token: str | None = None,
+        timeout: float = 30.0,
+        ca: str | os.PathLike[str] | None = None,
+        server_name: str | None = None,
+    ) -> None:
+        """`urls` are the addresses of one or more nodes, such as "http://127.0.0.1:7450".
 
-    def __init__(self, *urls: str, token: str | None = None, timeout: float = 30.0) -> None:
+        `timeout` is the time limit for a call and its retries, in seconds. For nodes with their
+        own TLS, `ca` is the path of the cluster's `ca.crt`. `server_name` is the name in the
+        certificate, if it lacks the host of the URL. Every node has the name "node".
+        """
         if not urls:
             raise ValueError("the address of a node is missing")
-        self._urls = [url.rstrip("/") for url in urls]
-        self._timeout = timeout
-        self._node = 0
-        self._headers = {"Content-Type": "application/json"}
-        if token is not None:
-            self._headers["Authorization"] = f"Bearer {token}"
+        tls = None if ca is None and server_name is None else _TlsContext.trusting(ca, server_name)
+        self._link = _Link([url.rstrip("/") for url in urls], token, timeout, tls)
 
     def session(self, capabilities: dict[str, str] | None = None) -> Self:
         """Returns a client with a session, such as a worker.
@@ -73,176 +93,673 @@ class Quorate(Generic[_Command, _Request]):
         `capabilities` tell the module what the client can do.
         """
         session = copy.copy(self)
-        session._headers = dict(self._headers)
-        if capabilities:
-            pairs = [f"{name}={value}" for name, value in capabilities.items()]
-            session._headers["Quorate-Capability"] = ", ".join(pairs)
+        session._link = self._link.fork(capabilities or {})
         return session
 
-    def stream(self, command: _Command) -> Iterator[_Request]:
-        """Runs a command in a new session, and returns what the module sends to it."""
-        return self.session().requests(command)
 
-    def requests(self, command: _Command | None = None) -> Iterator[_Request]:
+class Quorate(_Client, Generic[_Command, _Request]):
+    """Calls a module through any node of its cluster."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _close_quietly(self._link)
+
+    def close_session(self) -> None:
+        """Ends `requests()`, also in another thread, and closes the session.
+
+        The module releases its locks and jobs at once.
+        """
+        _close(self._link)
+
+    def stream(self, command: _Command) -> abc.Iterator[_Request]:
+        """Runs a command in a new session, and returns what the module sends to it.
+
+        Leaving the loop closes the session.
+        """
+        link = self._link.fork({})
+        return _Requests(link, _requests(link, command, owns_session=True))
+
+    def requests(self, command: _Command | None = None) -> abc.Iterator[_Request]:
         """Returns what the module sends to this session, each request once and in order.
 
         A request is acknowledged when the next one is asked for. Lost connections are replaced.
+        After the loop, the session lasts until it is closed or the client is gone.
         """
-        last = ""
-        while True:
-            headers = {"Last-Event-ID": last} if last else {}
-            url, response = self._send("/v1/stream?ack=client", b"", headers, lambda stream: stream)
-            with response:
-                self._headers["Quorate-Session"] = response.headers["Quorate-Session"]
-                self._headers.pop("Quorate-Capability", None)
-                if command is not None:
-                    self._call("", command, None, None)
-                    command = None
-                for event, data in _events(response):
-                    yield json.loads(data)
-                    last = event
-                    # If this fails, the next connection begins after `last`, which acknowledges it too.
-                    if not self._acknowledge(url, event):
-                        break
-            self._node += 1
+        self._link.begin_loop()
+        return _Requests(self._link, _requests(self._link, command, owns_session=False))
 
     def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
         """Runs a command. `returns` is the variant of the response that holds the result."""
-        # The cluster remembers keys with this prefix for minutes, and others for hours.
-        prefix = "quorate-" if self._timeout <= 60 else ""
-        headers = {"Idempotency-Key": key or prefix + uuid.uuid4().hex}
-        return self._exchange("/v1/call" + path, content, returns, headers)
+        return _result(_exchange(self._link.command(path, content, key)), "response", returns)
 
     def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
-        return self._exchange("/v1/query" + path, content, returns, {})
+        return _result(_exchange(self._link.query(path, content)), "answer", returns)
 
-    def _exchange(
-        self, path: str, content: object, returns: str | None, headers: dict[str, str]
-    ) -> Any:
-        body = b"" if content is ABSENT else json.dumps(content).encode()
-        _, result = self._send(path, body, headers, _read_json)
-        if returns is None:
-            return result
-        if result == returns:
-            return None
-        if isinstance(result, dict) and returns in result:
-            return result[returns]
-        message = f"expected `{returns}`, not {json.dumps(result)}{ADVICE}"
-        raise QuorateError("other-module", message, "yes")
 
-    def _send(
-        self,
-        path: str,
-        body: bytes,
-        headers: dict[str, str],
-        read: Callable[[http.client.HTTPResponse], _Result],
-    ) -> tuple[str, _Result]:
-        """Sends a request to one node after the other, until one answers or the time is over."""
-        deadline = time.monotonic() + self._timeout
-        applied = "no"
-        pause = 0.02
-        while True:
-            url = self._urls[self._node % len(self._urls)]
-            request = urllib.request.Request(url + path, body, {**self._headers, **headers})
-            limit = SILENCE_MAX
-            if not path.startswith("/v1/stream"):
-                limit = min(max(deadline - time.monotonic(), 0.001), SILENCE_MAX)
-            try:
-                response = _open(request, limit)
-                if response.status < 400:
-                    return url, read(response)
-                error = _problem(response, applied)
-                if response.status not in (502, 503, 504):
-                    raise error
-                if error.applied == "unknown":
-                    applied = "unknown"
-                reason = str(error)
-            except (OSError, http.client.HTTPException) as failure:
-                applied = "unknown"
-                reason = f"{url} does not answer: {failure}"
-            self._node += 1
-            if time.monotonic() + pause >= deadline:
-                raise QuorateError("timeout", reason, applied)
-            time.sleep(pause)
-            pause = min(2 * pause, 1.0)
+class _AsyncQuorate(_Client, Generic[_Command, _Request]):
+    """Calls a module through any node of its cluster, with asyncio."""
 
-    def _acknowledge(self, url: str, event: str) -> bool:
-        """Returns false if the node does not serve the stream."""
-        body = json.dumps({"id": event}).encode()
-        request = urllib.request.Request(url + "/v1/ack", body, self._headers)
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        with contextlib.suppress(QuorateError):
+            await _async_close(self._link)
+
+    async def close_session(self) -> None:
+        """Ends `requests()`, and closes the session.
+
+        The module releases its locks and jobs at once.
+        """
+        await _async_close(self._link)
+
+    def stream(self, command: _Command) -> abc.AsyncGenerator[_Request, None]:
+        """Runs a command in a new session, and returns what the module sends to it.
+
+        Leaving the loop closes the session.
+        """
+        return _async_requests(self._link.fork({}), command, owns_session=True)
+
+    def requests(self, command: _Command | None = None) -> abc.AsyncGenerator[_Request, None]:
+        """Returns what the module sends to this session, each request once and in order.
+
+        A request is acknowledged when the next one is asked for. Lost connections are replaced.
+        Cancelling the wait for a request closes the session. After the loop, the session lasts
+        until it is closed or the client is gone.
+        """
+        self._link.begin_loop()
+        return _async_requests(self._link, command, owns_session=False)
+
+    async def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
+        """Runs a command. `returns` is the variant of the response that holds the result."""
+        text = await _async_exchange(self._link.command(path, content, key))
+        return _result(text, "response", returns)
+
+    async def _ask(self, path: str, content: object, returns: str | None) -> Any:
+        """Answers a query."""
+        return _result(await _async_exchange(self._link.query(path, content)), "answer", returns)
+
+
+# The rules of the API, without input and output.
+
+
+class _Link:
+    """The nodes of a cluster, and a session with it."""
+
+    def __init__(
+        self, urls: list[str], token: str | None, timeout: float, tls: _TlsContext | None
+    ) -> None:
+        self.urls = urls
+        self.token = token
+        self.timeout = timeout
+        self.tls = tls
+        #: Position in `urls` of the node that is asked next.
+        self.node = 0
+        self.capabilities = ""
+        #: Value of the header `Quorate-Session`. Empty before the first stream.
+        self.session = ""
+        self.is_closed = False
+        #: Breaks the connection of the stream.
+        self.disconnect: abc.Callable[[], object] | None = None
+        self._at_exit: weakref.finalize[Any, _Link] | None = None
+
+    def __getstate__(self) -> dict[str, object]:
+        """Another process gets the session, but not its stream."""
+        return {**self.__dict__, "disconnect": None, "_at_exit": None}
+
+    def fork(self, capabilities: dict[str, str]) -> _Link:
+        """Returns a link to the same nodes, for a new session."""
+        link = _Link(self.urls, self.token, self.timeout, self.tls)
+        pairs = [f"{name}={value}" for name, value in capabilities.items()]
+        link.capabilities = ", ".join(pairs) or self.capabilities
+        link.node = self.node
+        return link
+
+    def command(self, path: str, content: object, key: str | None) -> _Call:
+        # The cluster remembers keys with this prefix for minutes, and others for hours.
+        prefix = "quorate-" if self.timeout <= 60 else ""
+        headers = {"Idempotency-Key": key or prefix + uuid.uuid4().hex}
+        call = _Call(self, "/v1/call" + path, content, {**headers, "Quorate-Session": self.session})
+        if key:
+            # Another process may have used the caller's key.
+            call.applied = "unknown"
+        return call
+
+    def query(self, path: str, content: object) -> _Call:
+        return _Call(self, "/v1/query" + path, content, {})
+
+    def stream(self, last: str) -> _Call:
+        headers = {
+            "Last-Event-ID": last,
+            "Quorate-Session": self.session,
+            "Quorate-Capability": "" if self.session else self.capabilities,
+        }
+        return _Call(self, _STREAM, ABSENT, headers)
+
+    def acknowledgement(self, stream: _Call, event: str) -> _Call:
+        """Only the node that serves the stream takes this call."""
+        call = _Call(self, "/v1/ack", {"id": event}, {})
+        call.node = stream.node
+        call.is_repeated = False
+        return call
+
+    def closing(self) -> _Call:
+        call = _Call(self, "/v1/close", ABSENT, {"Quorate-Session": self.session})
+        call.deadline = time.monotonic() + _CLOSE_TIME_MAX
+        return call
+
+    def begin_loop(self) -> None:
+        if self.is_closed:
+            self.session, self.is_closed = "", False
+
+    def connected(self, session: str) -> None:
+        if session == self.session:
+            return
+        self.session = session
+        # The finalizer must not keep this link alive, so it gets a copy.
+        twin = self.fork({})
+        twin.session = session
+        self._at_exit = weakref.finalize(self, _close_in_process, os.getpid(), twin)
+
+    def stop(self) -> bool:
+        """Ends the loop of requests. Returns true if there is a session to close."""
+        self.is_closed = True
+        if self.disconnect is not None:
+            with contextlib.suppress(OSError):
+                self.disconnect()
+        return bool(self.session) and (self._at_exit is None or self._at_exit.alive)
+
+    def closed(self, error: QuorateError | None) -> None:
+        if self._at_exit is not None:
+            self._at_exit.detach()
+        # With `not-found`, the node is too old to close sessions.
+        if error is not None and error.type != "not-found":
+            raise error
+
+
+class _Call:
+    """A request that goes to one node after the other, until one answers or the time is over."""
+
+    def __init__(self, link: _Link, path: str, content: object, headers: dict[str, str]) -> None:
+        self.link = link
+        self.path = path
+        self.body = b"" if content is ABSENT else json.dumps(content).encode()
+        headers = {"Content-Type": "application/json", **headers}
+        if link.token is not None:
+            headers["Authorization"] = f"Bearer {link.token}"
+        self.headers = {name: value.strip() for name, value in headers.items() if value}
+        for name, value in self.headers.items():
+            if not all(char == "\t" or " " <= char <= "\xff" for char in value):
+                raise ValueError(f"the header {name} has a character that HTTP does not allow")
+        self.node = link.node
+        self.deadline = time.monotonic() + link.timeout
+        self.applied = "no"
+        self.is_repeated = True
+        self._pause = 0.01
+        self._unusable: set[str] = set()
+
+    @property
+    def url(self) -> str:
+        return self.link.urls[self.node % len(self.link.urls)]
+
+    @property
+    def time_limit(self) -> float:
+        """The time for the next attempt, in seconds."""
+        return min(max(self.deadline - time.monotonic(), 0.001), SILENCE_MAX)
+
+    def refused(self, status: int, body: bytes) -> float:
+        """Reads an error of HTTP. Raises it, or returns the pause before the next attempt."""
+        text = body.decode(errors="replace")
         try:
-            with _open(request, SILENCE_MAX) as response:
-                return response.status < 400
-        except (OSError, http.client.HTTPException):
-            return False
+            problem = json.loads(text)
+        except ValueError:
+            problem = None
+        # A proxy may answer with any body.
+        if isinstance(problem, dict) and str(problem.get("type")).startswith("urn:quorate:"):
+            slug = problem["type"].removeprefix("urn:quorate:")
+            advice = ADVICE if slug.startswith(("invalid-payload", "unknown-")) else ""
+            message = f"{problem.get('title')}: {problem.get('detail')}{advice}"
+            applied = problem.get("applied")
+            is_refused = slug in ("application-error", "module-trapped", "key-used")
+            # Only these are outcomes of the command. Others say nothing about earlier attempts.
+            if applied == "yes" or (applied == "no" and is_refused):
+                raise QuorateError(slug, message, applied, problem.get("code"))
+            had_no_effect = applied == "no" or problem.get("attempt") == "not-applied"
+        else:
+            slug, message, had_no_effect = "http", f"status {status}: {text}", False
+        if not had_no_effect:
+            self.applied = "unknown"
+        if status not in (502, 503, 504):
+            raise QuorateError(slug, message, self.applied)
+        return self._next(message)
+
+    def failed(self, error: Exception) -> float:
+        """Reads an error of the connection. Raises it, or returns the pause."""
+        cause = error.reason if isinstance(error, urllib.error.URLError) else error
+        if isinstance(cause, ssl.SSLCertVerificationError) or (
+            isinstance(cause, ssl.SSLError) and "WRONG_VERSION_NUMBER" in str(cause)
+        ):
+            remedy = 'for the TLS of a node, pass `ca`, and perhaps `server_name="node"`'
+            message = f"no TLS with {self.url}: {cause}; {remedy}"
+            self._unusable.add(self.url)
+            if self._unusable.issuperset(self.link.urls):
+                raise QuorateError("tls", message, self.applied)
+            return self._next(message)
+        if not isinstance(cause, (_builtins.ConnectionRefusedError, socket.gaierror)):
+            self.applied = "unknown"
+        return self._next(f"{self.url} does not answer: {str(cause) or repr(cause)}")
+
+    def _next(self, reason: str) -> float:
+        self._pause = min(2 * self._pause, 1.0)
+        self.node += 1
+        self.link.node = self.node
+        if self.path == _STREAM and self.link.is_closed:
+            raise QuorateError("aborted", "the session is closed", self.applied)
+        if not self.is_repeated or time.monotonic() + self._pause >= self.deadline:
+            raise QuorateError("timeout", reason, self.applied)
+        return self._pause
 
 
-def _open(request: urllib.request.Request, timeout: float) -> http.client.HTTPResponse:
-    """Returns the response, also if its status is an error."""
+class _EventParser:
+    """Reads server-sent events."""
+
+    def __init__(self) -> None:
+        self._rest = b""
+        self._fields: dict[bytes, bytes] = {}
+
+    def feed(self, chunk: bytes) -> abc.Iterator[tuple[str, Any]]:
+        """Returns the id and the value of each event that is complete now."""
+        *lines, self._rest = (self._rest + chunk).split(b"\n")
+        for line in lines:
+            name, _, value = line.rstrip(b"\r").partition(b": ")
+            if name:
+                self._fields[name] = self._fields.get(name, b"") + value
+            elif b"data" in self._fields:
+                fields, self._fields = self._fields, {}
+                if fields.get(b"event") == b"error":
+                    raise QuorateError("no-json", fields[b"data"].decode(), "unknown")
+                yield fields[b"id"].decode(), _result(fields[b"data"], "request", None)
+
+
+class _TlsContext(ssl.SSLContext):
+    """Checks certificates against `server_name`. urllib has no option for this."""
+
+    server_name: str | None = None
+
+    @classmethod
+    def trusting(cls, ca: str | os.PathLike[str] | None, server_name: str | None) -> Self:
+        context = cls(ssl.PROTOCOL_TLS_CLIENT)
+        context.server_name = server_name
+        if ca is None:
+            context.load_default_certs()
+        else:
+            context.load_verify_locations(ca)
+        return context
+
+    def wrap_socket(self, *args: Any, **kwargs: Any) -> ssl.SSLSocket:
+        kwargs["server_hostname"] = self.server_name or kwargs.get("server_hostname")
+        return super().wrap_socket(*args, **kwargs)
+
+
+def _result(text: bytes, kind: str, returns: str | None) -> Any:
     try:
-        return cast(http.client.HTTPResponse, urllib.request.urlopen(request, timeout=timeout))
-    except urllib.error.HTTPError as response:
-        return cast(http.client.HTTPResponse, response)
+        result = _decode(json.loads(text), _SHAPES.get(kind, "any"))
+    except ValueError:
+        raise QuorateError("http", f"the response is not JSON: {text!r}", "unknown") from None
+    if returns is None:
+        return result
+    if result == returns:
+        return None
+    if isinstance(result, dict) and returns in result:
+        return result[returns]
+    message = f"expected `{returns}`, not {json.dumps(result)}{ADVICE}"
+    raise QuorateError("other-module", message, "yes")
 
 
-def _read_json(response: http.client.HTTPResponse) -> Any:
-    with response:
-        return json.load(response)
+def _decode(value: Any, shape: Any) -> Any:
+    """Turns the lists that the module declares as tuples into tuples."""
+    if isinstance(shape, str) or not isinstance(value, (list, dict)):
+        return value
+    if shape[0] == "named":
+        return _decode(value, _SHAPES[shape[1]])
+    if shape[0] == "union":
+        variants = (it for strict in (True, False) for it in shape[1] if _fits(value, it, strict))
+        return _decode(value, next(variants, "any"))
+    if isinstance(value, dict):
+        return {name: _decode(item, _part(shape, name)) for name, item in value.items()}
+    items = [_decode(item, _part(shape, at)) for at, item in enumerate(value)]
+    return tuple(items) if shape[0] == "tuple" else items
 
 
-def _problem(response: http.client.HTTPResponse, earlier: str) -> QuorateError:
-    """Reads an error. `earlier` tells if an earlier attempt may have been applied."""
-    with response:
-        text = response.read().decode(errors="replace")
+def _part(shape: Any, key: int | str) -> Any:
+    """Returns the shape of an item or a field."""
+    if shape[0] == "list":
+        return shape[1]
+    if shape[0] == "tuple":
+        return dict(enumerate(shape[1])).get(cast("int", key), "any")
+    if shape[0] != "object":
+        return "any"
+    others = shape[2] if len(shape) > 2 else "any"
+    return next((field for name, field, _ in shape[1] if name == key), others)
+
+
+def _fits(value: Any, shape: Any, is_strict: bool) -> bool:
+    """Without `is_strict`, unknown fields do not matter."""
+    if isinstance(shape, str):
+        types = {"null": [type(None)], "boolean": [bool], "string": [str], "float": [int, float]}
+        return shape == "any" or type(value) in cast("list[type]", types.get(shape, [int]))
+    if shape[0] == "constant":
+        return bool(value == shape[1])
+    if shape[0] == "named":
+        return _fits(value, _SHAPES[shape[1]], is_strict)
+    if shape[0] == "union":
+        return any(_fits(value, variant, is_strict) for variant in shape[1])
+    if shape[0] != "object":
+        return (
+            isinstance(value, list)
+            and (shape[0] == "list" or len(value) == len(shape[1]))
+            and all(_fits(item, _part(shape, at), is_strict) for at, item in enumerate(value))
+        )
+    if not isinstance(value, dict) or any(it[2] and it[0] not in value for it in shape[1]):
+        return False
+    known = [name for name, _, _ in shape[1] if name in value]
+    unknown = list(value.keys() - known)
+    if unknown and is_strict and len(shape) == 2:
+        return False
+    return all(_fits(value[name], _part(shape, name), is_strict) for name in known + unknown)
+
+
+def _given(fields: dict[str, Any], nullable: abc.Container[str] = ()) -> dict[str, Any]:
+    """Leaves out the fields that the caller has not given. `None` is a value if it is allowed."""
+    return {
+        name: value
+        for name, value in fields.items()
+        if value is not ABSENT and (value is not None or name in nullable)
+    }
+
+
+# Blocking input and output.
+
+
+def _send(call: _Call, read: abc.Callable[[http.client.HTTPResponse], _Result]) -> _Result:
+    while True:
+        request = urllib.request.Request(call.url + call.path, call.body, call.headers)
+        # The limit also holds for each read of a stream.
+        limit = SILENCE_MAX if call.path == _STREAM else call.time_limit
+        try:
+            try:
+                return read(urllib.request.urlopen(request, timeout=limit, context=call.link.tls))
+            except urllib.error.HTTPError as response:
+                with response:
+                    status, body = response.code, response.read()
+        except _CONNECTION_ERRORS as error:
+            pause = call.failed(error)
+        else:
+            pause = call.refused(status, body)
+        time.sleep(pause)
+
+
+def _exchange(call: _Call) -> bytes:
+    def read(response: http.client.HTTPResponse) -> bytes:
+        with response:
+            return response.read()
+
+    return _send(call, read)
+
+
+def _requests(
+    link: _Link, command: object, *, owns_session: bool
+) -> abc.Generator[Any, None, None]:
+    last = ""
     try:
-        problem = json.loads(text)
-        slug = problem["type"].removeprefix("urn:quorate:")
-        advice = ADVICE if slug.startswith(("invalid-payload", "unknown-")) else ""
-        applied = problem["applied"]
-        # Only these are outcomes of the command. Other errors say nothing about earlier attempts.
-        if applied == "no" and response.status not in (410, 422, 500):
-            applied = earlier
-        message = f"{problem['title']}: {problem['detail']}{advice}"
-        return QuorateError(slug, message, applied, problem.get("code"))
-    except (ValueError, KeyError, TypeError, AttributeError):
-        return QuorateError("http", f"status {response.status}: {text}", "unknown")
+        while not link.is_closed:
+            call, before = link.stream(last), last
+            with (
+                _send(call, lambda response: response) as response,
+                # Shutting down this copy wakes a thread that reads the response.
+                socket.fromfd(response.fileno(), socket.AF_INET, socket.SOCK_STREAM) as twin,
+            ):
+                link.disconnect = functools.partial(twin.shutdown, socket.SHUT_RDWR)
+                link.connected(response.headers["Quorate-Session"])
+                if command is not None and not link.is_closed:
+                    _exchange(link.command("", command, None))
+                    command = None
+                for last, request in _events(link, response):
+                    yield request
+                    try:
+                        _exchange(link.acknowledgement(call, last))
+                    except QuorateError:
+                        # The next connection begins after `last`, which acknowledges it too.
+                        break
+            link.node = call.node + 1
+            if last == before and not link.is_closed:
+                time.sleep(0.1)
+    except QuorateError:
+        if not link.is_closed:
+            raise
+    finally:
+        if owns_session or link.is_closed:
+            _close_quietly(link)
 
 
-def _events(response: http.client.HTTPResponse) -> Iterator[tuple[str, str]]:
-    """Reads server-sent events, until the connection breaks. Returns their ids and data."""
-    event, kind, data = "", "", ""
+def _events(link: _Link, response: http.client.HTTPResponse) -> abc.Iterator[tuple[str, Any]]:
+    """Reads events, until the connection breaks."""
+    parser = _EventParser()
+    with contextlib.suppress(*_CONNECTION_ERRORS):
+        while not link.is_closed and (chunk := response.read1(1 << 16)):
+            for event in parser.feed(chunk):
+                if link.is_closed:
+                    return
+                yield event
+
+
+class _Requests(Generic[_Request]):
+    """A loop of requests. Unlike a generator, it can be closed while another thread waits in it."""
+
+    def __init__(self, link: _Link, generator: abc.Generator[_Request, None, None]) -> None:
+        self._link = link
+        self._generator = generator
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> _Request:
+        return next(self._generator)
+
+    def close(self) -> None:
+        """Ends the loop, and closes the session."""
+        _close_quietly(self._link)
+        # Fails if another thread runs the generator. That thread then ends it.
+        with contextlib.suppress(ValueError):
+            self._generator.close()
+
+
+def _close(link: _Link) -> None:
+    if link.stop():
+        try:
+            _exchange(link.closing())
+        except QuorateError as error:
+            link.closed(error)
+        link.closed(None)
+
+
+def _close_quietly(link: _Link) -> None:
+    """A session that cannot be closed expires."""
+    with contextlib.suppress(QuorateError):
+        _close(link)
+
+
+def _close_in_process(process: int, link: _Link) -> None:
+    """The child of a fork leaves the session to its parent."""
+    if os.getpid() == process:
+        _close_quietly(link)
+
+
+# Input and output with asyncio, which has no client for HTTP.
+
+
+class _AsyncResponse:
+    """A response of HTTP/1.1, on a connection of its own."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self.close = writer.transport.abort
+        self.status = 0
+        self.headers = http.client.HTTPMessage()
+
+    @classmethod
+    async def to(cls, call: _Call) -> Self:
+        """Sends a request, and reads the head of the response."""
+        url = urllib.parse.urlsplit(call.url + call.path)
+        if url.scheme not in ("http", "https"):
+            raise ValueError(f"{call.url} does not begin with http:// or https://")
+        tls: dict[str, Any] = {}
+        if url.scheme == "https":
+            context = call.link.tls = call.link.tls or _TlsContext.trusting(None, None)
+            tls = {"ssl": context, "server_hostname": context.server_name}
+        port = url.port or (443 if tls else 80)
+        reader, writer = await asyncio.open_connection(url.hostname, port, **tls)
+        response = cls(reader, writer)
+        with contextlib.ExitStack() as on_error:
+            on_error.callback(response.close)
+            headers = {"Host": url.netloc, "Content-Length": len(call.body), "Connection": "close"}
+            lines = [f"{name}: {value}\r\n" for name, value in {**headers, **call.headers}.items()]
+            target = url.path + (f"?{url.query}" if url.query else "")
+            head = f"POST {target} HTTP/1.1\r\n{''.join(lines)}\r\n"
+            writer.write(head.encode("latin-1") + call.body)
+            with _framing():
+                status, _, fields = (await reader.readuntil(b"\r\n\r\n")).partition(b"\r\n")
+                response.status = int(status.partition(b" ")[2][:3])
+            response.headers = http.client.parse_headers(io.BytesIO(fields))
+            on_error.pop_all()
+        return response
+
+    async def chunk(self) -> bytes:
+        """Returns the next part of a body without a length, or nothing at its end."""
+        if self.headers.get("Transfer-Encoding", "").lower() != "chunked":
+            return await self._reader.read(1 << 16)
+        with _framing():
+            size = int((await self._reader.readuntil(b"\r\n")).partition(b";")[0], 16)
+            return (await self._reader.readexactly(size + 2))[:size] if size else b""
+
+    async def body(self) -> bytes:
+        with contextlib.closing(self), _framing():
+            if length := self.headers.get("Content-Length"):
+                return await self._reader.readexactly(int(length))
+            chunks = []
+            while self.status != 204 and (chunk := await self.chunk()):
+                chunks.append(chunk)
+            return b"".join(chunks)
+
+
+@contextlib.contextmanager
+def _framing() -> abc.Iterator[None]:
+    try:
+        yield
+    except (ValueError, asyncio.LimitOverrunError) as error:
+        raise http.client.HTTPException(f"the response is not HTTP: {error}") from error
+
+
+async def _async_send(
+    call: _Call, read: abc.Callable[[_AsyncResponse], abc.Awaitable[_Result]]
+) -> _Result:
     while True:
         try:
-            line = response.readline().decode()
-        except (OSError, http.client.HTTPException):
-            return
-        if not line:
-            return
-        name, _, value = line.rstrip("\r\n").partition(": ")
-        if name == "id":
-            event = value
-        elif name == "event":
-            kind = value
-        elif name == "data":
-            data += value
-        elif not name and data:
-            if kind == "error":
-                raise QuorateError("no-json", data, "no")
-            yield event, data
-            event, kind, data = "", "", ""
+            async with asyncio.timeout(call.time_limit):
+                response = await _AsyncResponse.to(call)
+                if response.status < 300:
+                    return await read(response)
+                body = await response.body()
+        except _CONNECTION_ERRORS as error:
+            pause = call.failed(error)
+        else:
+            pause = call.refused(response.status, body)
+        await asyncio.sleep(pause)
 
 
-def _given(fields: dict[str, Any]) -> dict[str, Any]:
-    """Leaves out the fields that the caller has not given."""
-    return {name: value for name, value in fields.items() if value is not None}
+async def _async_exchange(call: _Call) -> bytes:
+    return await _async_send(call, _AsyncResponse.body)
+
+
+async def _async_requests(
+    link: _Link, command: object, *, owns_session: bool
+) -> abc.AsyncGenerator[Any, None]:
+    async def connected(response: _AsyncResponse) -> _AsyncResponse:
+        link.disconnect = response.close
+        link.connected(response.headers["Quorate-Session"])
+        return response
+
+    last = ""
+    try:
+        while not link.is_closed:
+            call, before = link.stream(last), last
+            with contextlib.closing(await _async_send(call, connected)) as response:
+                if command is not None and not link.is_closed:
+                    await _async_exchange(link.command("", command, None))
+                    command = None
+                events = _AsyncEvents(link, response)
+                while event := await events.next():
+                    last, request = event
+                    yield request
+                    try:
+                        await _async_exchange(link.acknowledgement(call, last))
+                    except QuorateError:
+                        # The next connection begins after `last`, which acknowledges it too.
+                        break
+            link.node = call.node + 1
+            if last == before and not link.is_closed:
+                await asyncio.sleep(0.1)
+    except QuorateError:
+        if not link.is_closed:
+            raise
+    except asyncio.CancelledError:
+        link.is_closed = True
+        raise
+    finally:
+        if owns_session or link.is_closed:
+            with contextlib.suppress(QuorateError):
+                await _async_close(link)
+
+
+class _AsyncEvents:
+    """Reads events, until the connection breaks."""
+
+    def __init__(self, link: _Link, response: _AsyncResponse) -> None:
+        self._link = link
+        self._response = response
+        self._parser = _EventParser()
+        self._parsed: abc.Iterator[tuple[str, Any]] = iter(())
+
+    async def next(self) -> tuple[str, Any] | None:
+        with contextlib.suppress(*_CONNECTION_ERRORS):
+            while not self._link.is_closed:
+                if event := next(self._parsed, None):
+                    return event
+                async with asyncio.timeout(SILENCE_MAX):
+                    chunk = await self._response.chunk()
+                if not chunk:
+                    break
+                self._parsed = self._parser.feed(chunk)
+        return None
+
+
+async def _async_close(link: _Link) -> None:
+    if link.stop():
+        try:
+            await _async_exchange(link.closing())
+        except QuorateError as error:
+            link.closed(error)
+        link.closed(None)
 
 
 @final
 class CommandAdd(TypedDict):
     add: int
 
-# A command.
+#: A command.
 Command: TypeAlias = "CommandAdd | Literal['reset']"
 
 
@@ -269,3 +786,28 @@ class Counter(Quorate["Command", "None"]):
     def query(self) -> int:
         """Answers a query."""
         return cast("int", self._ask("", None, None))
+
+
+class AsyncCounter(_AsyncQuorate["Command", "None"]):
+    """Calls the module counter through any node of its cluster, with asyncio."""
+
+    async def add(
+        self,
+        value: int,
+        *,
+        idempotency_key: str | None = None,
+    ) -> int:
+        """Adds a number. The largest value is 2^64 - 1."""
+        return cast("int", await self._call("/add", value, None, idempotency_key))
+
+    async def reset(
+        self,
+        *,
+        idempotency_key: str | None = None,
+    ) -> int:
+        """Sets the value to 0."""
+        return cast("int", await self._call("/reset", ABSENT, None, idempotency_key))
+
+    async def query(self) -> int:
+        """Answers a query."""
+        return cast("int", await self._ask("", None, None))

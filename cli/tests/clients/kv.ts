@@ -1,11 +1,33 @@
 // Client of kv 0.1.0, written by `quorate generate ts`. Do not edit.
 
+/// <reference lib="es2020" />
+
 /** Options of a call. */
 export interface Options {
   /** Commands with the same key take effect once. By default, each call has a key of its own. */
   key?: string;
   /** Time limit for the call and its retries, in milliseconds. By default 30 000. */
   timeout?: number;
+  /** Cancels the call, which then fails with the type `aborted`. A command may still take effect. */
+  signal?: AbortSignal;
+}
+
+/** Options of a stream. */
+interface QuorateStreamOptions {
+  /** Time limit for finding a node, in milliseconds. By default 30 000. */
+  timeout?: number;
+  /** Ends the stream, and closes its session. */
+  signal?: AbortSignal;
+}
+
+/** Options of a client. */
+interface QuorateClientOptions {
+  /** Token of the client, if the cluster has keys. */
+  token?: string;
+  /** Content of the cluster's `ca.crt`, for nodes with their own TLS. Needs Node.js 20.16. */
+  ca?: string;
+  /** Name in the certificate, if it lacks the host of the URL. Every node has the name `node`. */
+  serverName?: string;
 }
 
 /** A call that failed. */
@@ -26,23 +48,15 @@ export class QuorateError extends Error {
   }
 }
 
-/** A node that is silent for this time is dead, in milliseconds. Nodes write a line to idle streams every 5 s. */
-const SILENCE_MAX = 15_000;
-/** Time limit for a call and its retries, in milliseconds. */
-const TIMEOUT = 30_000;
-
 /** Calls a module through any node of its cluster. */
-export class Quorate<Command, Notification> {
-  private readonly urls: string[];
-  private readonly headers: Record<string, string>;
-  /** Position in `urls` of the node that is asked next. */
-  private node = 0;
+export class Quorate<C, N> {
+  // No method of a module has a `$` in its name.
+  private readonly $link: ClusterLink;
 
   /** `urls` has the addresses of one or more nodes, such as `http://127.0.0.1:7450`. */
-  constructor(urls: string | string[], options: { token?: string } = {}) {
-    this.urls = [urls].flat().map((url) => url.replace(/\/+$/, ""));
-    this.headers = { "content-type": "application/json" };
-    if (options.token !== undefined) this.headers["authorization"] = `Bearer ${options.token}`;
+  constructor(urls: string | string[], options: QuorateClientOptions = {}) {
+    const trimmed = [urls].flat().map((url) => url.replace(/\/+$/, ""));
+    this.$link = new ClusterLink(trimmed, { ...options });
   }
 
   /**
@@ -50,44 +64,29 @@ export class Quorate<Command, Notification> {
    * commands of this client then belong to it. `capabilities` tell the module what the client can do.
    */
   session(capabilities: Record<string, string> = {}): this {
-    const session: this = Object.create(this);
-    const pairs = Object.entries(capabilities).map(([name, value]) => `${name}=${value}`);
-    const headers = { ...this.headers };
-    if (pairs.length > 0) headers["quorate-capability"] = pairs.join(", ");
-    return Object.assign(session, { headers });
+    return Object.assign(Object.create(this), { $link: this.$link.fork(capabilities) });
   }
 
-  /** Runs a command in a new session, and returns what the module sends to it. */
-  stream(command: Command): AsyncGenerator<Notification, void, void> {
-    return this.session().requests(command);
+  /** Ends `requests()`, and closes the session. The module releases its locks and jobs at once. */
+  closeSession(): Promise<void> {
+    return this.$link.close();
+  }
+
+  /**
+   * Runs a command in a new session, and returns what the module sends to it. Leaving the loop closes
+   * the session.
+   */
+  stream(command: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
+    return this.$link.fork({}).requests(command, options, true);
   }
 
   /**
    * Returns what the module sends to this session, each request once and in order. A request is
-   * acknowledged when the next one is asked for. Lost connections are replaced.
+   * acknowledged when the next one is asked for. Lost connections are replaced. After the loop, the
+   * session lasts until it is closed or the program ends.
    */
-  async *requests(command?: Command): AsyncGenerator<Notification, void, void> {
-    let last = "";
-    for (;;) {
-      const stream = await this.send("/v1/stream?ack=client", "", Date.now() + TIMEOUT, last, open);
-      this.headers["quorate-session"] = stream.session;
-      delete this.headers["quorate-capability"];
-      try {
-        if (command !== undefined) await this.call("", command, undefined);
-        command = undefined;
-        for await (const { id, data } of stream.events) {
-          yield parse(data) as Notification;
-          last = id;
-          // If this fails, the next connection begins after `last`, which acknowledges it too.
-          if (!(await this.acknowledge(stream.url, id))) break;
-        }
-      } catch (error) {
-        if (error instanceof QuorateError) throw error;
-      } finally {
-        stream.abort.abort();
-      }
-      this.node += 1;
-    }
+  requests(command?: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
+    return this.$link.requests(command, options, false);
   }
 
   /** Runs a command. `returns` is the variant of the response that holds the result. */
@@ -97,152 +96,698 @@ export class Quorate<Command, Notification> {
     returns: string | undefined,
     options: Options = {},
   ): Promise<T> {
-    const key = options.key ?? randomKey(options.timeout ?? TIMEOUT);
-    return this.exchange(`/v1/call${path}`, content, returns, options, key);
+    return variantOf(await this.$link.call(path, content, options), returns) as T;
   }
 
   /** Answers a query. */
-  protected ask<T>(
+  protected async ask<T>(
     path: string,
     content: unknown,
     returns: string | undefined,
     options: Options = {},
   ): Promise<T> {
-    return this.exchange(`/v1/query${path}`, content, returns, options, "");
+    return variantOf(await this.$link.ask(path, content, options), returns) as T;
+  }
+}
+
+/** A node that is silent for this time is dead, in milliseconds. Idle streams get a line every 5 s. */
+const SILENCE_MAX = 15_000;
+/** Time limit for a call and its retries, in milliseconds. */
+const TIMEOUT = 30_000;
+/** Time limit for closing a session, in milliseconds. */
+const CLOSE_TIME_MAX = 3_000;
+/** Time for which the cluster keeps a session without a stream, in milliseconds. */
+const SESSION_TIMEOUT = 90_000;
+/** A browser opens six HTTP/1.1 connections to a server, and calls need one of them. */
+const PAGE_STREAMS_MAX = 5;
+const ADVICE = "; if the module has changed, run `quorate generate` again";
+
+function variantOf(result: unknown, name: string | undefined): unknown {
+  if (name === undefined) return result;
+  if (result === name) return undefined;
+  if (isObject(result) && has(result, name)) return result[name];
+  const message = `expected \`${name}\`, not ${encode(result, "any", "yes")}${ADVICE}`;
+  throw new QuorateError("other-module", message, "yes");
+}
+
+/** An open stream. */
+interface EventSocket {
+  url: string;
+  response: globalThis.Response;
+  abort: AbortController;
+}
+
+/** The nodes of a cluster, and a session with it. */
+class ClusterLink {
+  private readonly urls: string[];
+  private readonly options: QuorateClientOptions;
+  /** Position in `urls` of the node that is asked next. */
+  private node = 0;
+  private capabilities = "";
+  /** Value of the header `Quorate-Session`. Empty before the first stream. */
+  private session = "";
+  private opening: Promise<unknown> = Promise.resolve();
+  private closing: Promise<void> | undefined;
+  /** Each of these stops one loop of `requests`. */
+  private readonly loops = new Set<AbortController>();
+
+  constructor(urls: string[], options: QuorateClientOptions) {
+    this.urls = urls;
+    this.options = options;
   }
 
-  private async exchange<T>(
-    path: string,
-    content: unknown,
-    returns: string | undefined,
-    options: Options,
-    key: string,
-  ): Promise<T> {
-    const body = content === undefined ? "" : JSON.stringify(content);
-    const deadline = Date.now() + (options.timeout ?? TIMEOUT);
-    const text = await this.send(path, body, deadline, key, (response) => response.text());
-    const result = parse(text);
-    if (returns === undefined) return result as T;
-    if (result === returns) return undefined as T;
-    if (typeof result === "object" && result !== null && returns in result) {
-      return (result as Record<string, T>)[returns] as T;
-    }
-    throw new QuorateError("other-module", `expected \`${returns}\`, not ${text}${ADVICE}`, "yes");
+  /** Returns a link to the same nodes, for a new session. */
+  fork(capabilities: Record<string, string>): ClusterLink {
+    const link = new ClusterLink(this.urls, this.options);
+    const pairs = Object.entries(capabilities).map(([name, value]) => `${name}=${value}`);
+    link.capabilities = pairs.join(", ") || this.capabilities;
+    link.node = this.node;
+    return link;
   }
 
-  /**
-   * Sends a request to one node after the other, until one answers or the time is over. `key` is the
-   * idempotency key of a command, or the last event of a stream.
-   */
-  private async send<T>(
-    path: string,
-    body: string,
-    deadline: number,
-    key: string,
-    read: (response: globalThis.Response, url: string, abort: AbortController) => Promise<T>,
-  ): Promise<T> {
-    const headers = { ...this.headers };
-    if (key !== "") headers[path.startsWith("/v1/stream") ? "last-event-id" : "idempotency-key"] = key;
-    let applied: "no" | "unknown" = "no";
-    for (let pause = 20; ; pause = Math.min(2 * pause, 1000)) {
-      const url = this.urls[this.node % this.urls.length] ?? "";
-      const abort = new AbortController();
-      const left = Math.max(deadline - Date.now(), 1);
-      const timer = setTimeout(() => abort.abort(), Math.min(left, SILENCE_MAX));
-      let reason: string;
+  async call(path: string, content: unknown, options: Options): Promise<unknown> {
+    // Another process may have used the caller's key.
+    const applied = options.key ? "unknown" : "no";
+    const body = content === undefined ? "" : encode(content, shapeOf(`command${path}`), applied);
+    // The cluster remembers keys with the prefix `quorate-` for minutes, and others for hours.
+    const prefix = (options.timeout ?? TIMEOUT) <= 60_000 ? "quorate-" : "";
+    const key = options.key || prefix + randomDigits();
+    const text = await this.retry(options, applied, async (url, { signal }) => {
+      await Promise.race([this.opening, aborted(signal)]);
+      const headers = { "idempotency-key": key, "quorate-session": this.session };
+      return (await this.post(`${url}/v1/call${path}`, headers, body, signal)).text();
+    });
+    return decode(parse(text), shapeOf("response"));
+  }
+
+  async ask(path: string, content: unknown, options: Options): Promise<unknown> {
+    const body = content === undefined ? "" : encode(content, shapeOf(`query${path}`), "no");
+    const text = await this.retry(options, "no", async (url, { signal }) =>
+      (await this.post(`${url}/v1/query${path}`, {}, body, signal)).text(),
+    );
+    return decode(parse(text), shapeOf("answer"));
+  }
+
+  /** `ownsSession` is true if the session ends with the loop. */
+  requests<N>(command: unknown, options: QuorateStreamOptions, ownsSession: boolean) {
+    const stop = new AbortController();
+    // A session that cannot be closed expires.
+    const cancel = () => this.close().catch(() => {});
+    let isWaiting = false;
+    async function* loop(link: ClusterLink): AsyncGenerator<N, void, void> {
+      if (options.signal?.aborted) return;
+      options.signal?.addEventListener("abort", cancel);
+      link.loops.add(stop);
       try {
-        const response = await fetch(url + path, { method: "POST", headers, body, signal: abort.signal });
-        if (response.ok) return await read(response, url, abort);
-        const error = await problem(response, applied);
-        if (![502, 503, 504].includes(response.status)) throw error;
-        if (error.applied === "unknown") applied = "unknown";
-        reason = error.message;
+        isWaiting = true;
+        for await (const data of link.events(command, { ...options, signal: stop.signal })) {
+          isWaiting = false;
+          yield decode(parse(data), shapeOf("request")) as N;
+          isWaiting = true;
+        }
       } catch (error) {
-        if (error instanceof QuorateError) throw error;
-        applied = "unknown";
-        reason = `${url} does not answer: ${error}`;
+        if (!stop.signal.aborted) throw error;
       } finally {
-        clearTimeout(timer);
+        isWaiting = false;
+        link.loops.delete(stop);
+        options.signal?.removeEventListener("abort", cancel);
+        if (ownsSession || stop.signal.aborted) await cancel();
+        else link.forgetLater();
+      }
+    }
+    const generator = loop(this);
+    const leave = generator.return.bind(generator);
+    // A generator handles `return()` only after the pending `next()`.
+    generator.return = (value) => {
+      if (isWaiting) void cancel();
+      return leave(value);
+    };
+    return generator;
+  }
+
+  close(): Promise<void> {
+    for (const loop of this.loops) loop.abort();
+    this.closing ??= this.opening.then(() => this.end(this.session));
+    openSessions.delete(this);
+    return this.closing;
+  }
+
+  private async end(session: string): Promise<void> {
+    if (session === "") return;
+    const headers = { "quorate-session": session };
+    try {
+      await this.retry({ timeout: CLOSE_TIME_MAX }, "no", (url, { signal }) =>
+        this.post(`${url}/v1/close`, headers, "", signal, true),
+      );
+    } catch (error) {
+      // The node is too old to close sessions.
+      if (!(error instanceof QuorateError && error.type === "not-found")) throw error;
+    }
+  }
+
+  /** Frees this link once its session has expired. */
+  private forgetLater(): void {
+    const forget = () => this.loops.size === 0 && openSessions.delete(this);
+    (setTimeout(forget, SESSION_TIMEOUT) as unknown as { unref?(): void }).unref?.();
+  }
+
+  /** Returns the data of the session's events, through one connection after the other. */
+  private async *events(command: unknown, options: Options & { signal: AbortSignal }) {
+    if (this.closing !== undefined) {
+      await this.closing.catch(() => {});
+      this.closing = undefined;
+      this.session = "";
+    }
+    const { signal } = options;
+    let unsent = command;
+    let last = "";
+    while (!signal.aborted) {
+      const connecting = this.connect(last, options);
+      if (this.session === "") this.opening = connecting.catch(() => {});
+      const socket = await connecting;
+      const disconnect = () => socket.abort.abort();
+      const before = last;
+      signal.addEventListener("abort", disconnect);
+      try {
+        if (signal.aborted) return;
+        closeAtExit(this);
+        if (unsent !== undefined) await this.call("", unsent, options);
+        unsent = undefined;
+        for await (const { id, data } of serverSentEvents(socket)) {
+          yield data;
+          last = id;
+          // If this fails, the next connection begins after `last`, which acknowledges it too.
+          if (!(await this.acknowledge(socket, id))) break;
+        }
+      } finally {
+        signal.removeEventListener("abort", disconnect);
+        disconnect();
       }
       this.node += 1;
-      if (Date.now() + pause >= deadline) throw new QuorateError("timeout", reason, applied);
-      await new Promise((resolve) => setTimeout(resolve, pause));
+      if (last === before) await sleep(100, signal);
+    }
+  }
+
+  private connect(last: string, options: Options): Promise<EventSocket> {
+    const headers = {
+      "last-event-id": last,
+      "quorate-session": this.session,
+      "quorate-capability": this.session === "" ? this.capabilities : "",
+    };
+    const attempt = async (url: string, abort: AbortController) => {
+      if (isPage) await reservePageConnection(url, abort.signal, () => this.multiplexes(url));
+      const response = await this.post(`${url}/v1/stream?ack=client`, headers, "", abort.signal);
+      this.session = response.headers.get("quorate-session") ?? "";
+      return { url, response, abort };
+    };
+    // Only the response names a new session, and without the name it cannot be closed.
+    return this.retry(options, "no", attempt, this.session === "" ? 1000 : 0);
+  }
+
+  /** Tells if a request gets through beside one more stream, as with HTTP/2. */
+  private async multiplexes(url: string): Promise<boolean> {
+    const abort = new AbortController();
+    const timer = setTimeout(() => abort.abort(), CLOSE_TIME_MAX);
+    let session = "";
+    try {
+      const stream = await this.post(`${url}/v1/stream`, {}, "", abort.signal);
+      session = stream.headers.get("quorate-session") ?? "";
+      await this.post(`${url}/v1/close`, { "quorate-session": session }, "", abort.signal);
+      return true;
+    } catch (error) {
+      if (session === "") throw error;
+      if (!abort.signal.aborted) return true;
+      this.end(session).catch(() => {});
+      return false;
+    } finally {
+      clearTimeout(timer);
+      abort.abort();
     }
   }
 
   /** Returns false if the node does not serve the stream. */
-  private async acknowledge(url: string, id: string): Promise<boolean> {
-    const signal = AbortSignal.timeout(SILENCE_MAX);
-    const request = { method: "POST", headers: this.headers, body: JSON.stringify({ id }), signal };
-    return fetch(`${url}/v1/ack`, request).then((response) => response.ok, () => false);
-  }
-}
-
-const ADVICE = "; if the module has changed, run `quorate generate` again";
-
-/** Reads an error. `earlier` tells if an earlier attempt may have been applied. */
-async function problem(
-  response: globalThis.Response,
-  earlier: "no" | "unknown",
-): Promise<QuorateError> {
-  const text = await response.text();
-  try {
-    const { type, title, detail, applied, code } = JSON.parse(text);
-    const slug = String(type).replace("urn:quorate:", "");
-    const advice = /^(invalid-payload|unknown-)/.test(slug) ? ADVICE : "";
-    // Only these are outcomes of the command. Other errors say nothing about earlier attempts.
-    const isOutcome = [410, 422, 500].includes(response.status);
-    const known = isOutcome || applied !== "no" ? applied : earlier;
-    return new QuorateError(slug, `${title}: ${detail}${advice}`, known, code);
-  } catch {
-    return new QuorateError("http", `status ${response.status}: ${text}`, "unknown");
-  }
-}
-
-/** Parses JSON. JavaScript would round integers above 2^53. */
-function parse(text: string): unknown {
-  return JSON.parse(text, (_, value) => {
-    if (Number.isInteger(value) && !Number.isSafeInteger(value) && Math.abs(value) <= 2 ** 64) {
-      const message = `JavaScript cannot read the number ${value}; let the module send it as text`;
-      throw new QuorateError("large-number", message, "yes");
+  private async acknowledge({ url, abort }: EventSocket, id: string): Promise<boolean> {
+    const timer = setTimeout(() => abort.abort(), SILENCE_MAX);
+    try {
+      await this.post(`${url}/v1/ack`, {}, JSON.stringify({ id }), abort.signal);
+      return true;
+    } catch {
+      return false;
+    } finally {
+      clearTimeout(timer);
     }
-    return value;
-  });
+  }
+
+  /**
+   * Tries one node after the other, until one answers or the time is over. `before` tells if the
+   * command may have been applied already. A cancelled attempt has `grace` milliseconds to finish.
+   */
+  private async retry<T>(
+    { timeout = TIMEOUT, signal }: Options,
+    before: "no" | "unknown",
+    attempt: (url: string, abort: AbortController) => Promise<T>,
+    grace = 0,
+  ): Promise<T> {
+    const deadline = Date.now() + timeout;
+    const unusable = new Set<string>();
+    let applied = before;
+    let node = this.node;
+    for (let pause = 20; !signal?.aborted; pause = Math.min(2 * pause, 1000)) {
+      const url = this.urls[node % this.urls.length] ?? "";
+      const abort = new AbortController();
+      const left = Math.max(deadline - Date.now(), 1);
+      let timer = setTimeout(() => abort.abort(), Math.min(left, SILENCE_MAX));
+      const cancel = () => {
+        clearTimeout(timer);
+        timer = setTimeout(() => abort.abort(), grace);
+      };
+      signal?.addEventListener("abort", cancel);
+      let failure: AttemptFailure;
+      try {
+        return await attempt(url, abort);
+      } catch (error) {
+        abort.abort();
+        if (error instanceof QuorateError) throw error;
+        failure = error instanceof AttemptFailure ? error : connectionFailure(url, error);
+      } finally {
+        clearTimeout(timer);
+        signal?.removeEventListener("abort", cancel);
+      }
+      if (!failure.hadNoEffect) applied = "unknown";
+      if (failure.scope === "node") unusable.add(url);
+      if (failure.scope === "call" || this.urls.every((other) => unusable.has(other))) {
+        throw new QuorateError(failure.type, failure.message, applied);
+      }
+      if (signal?.aborted) break;
+      node += 1;
+      this.node = node;
+      if (Date.now() + pause >= deadline) {
+        throw new QuorateError("timeout", failure.message, applied);
+      }
+      await sleep(pause, signal);
+    }
+    throw new QuorateError("aborted", "the call was cancelled", applied);
+  }
+
+  /** Sends one request, without the empty ones of `fields`. Fails unless the status is a success. */
+  private async post(
+    url: string,
+    fields: Record<string, string>,
+    body: string,
+    signal: AbortSignal,
+    keepalive = false,
+  ): Promise<globalThis.Response> {
+    const { token, ca, serverName } = this.options;
+    const headers: Record<string, string> = { "content-type": "application/json" };
+    const authorization = token === undefined ? "" : `Bearer ${token}`;
+    for (const [name, value] of Object.entries({ ...fields, authorization })) {
+      if (/[^\t -\xff]/.test(value.trim())) {
+        const message = `the header ${name} has a character that HTTP does not allow`;
+        throw new AttemptFailure("invalid-request", message, "call", true);
+      }
+      if (value !== "") headers[name] = value.trim();
+    }
+    const request = { method: "POST", headers, signal };
+    const response =
+      (ca ?? serverName) !== undefined && /^https:/i.test(url)
+        ? await fetchWithTls(url, { ...request, ca, servername: serverName }, body)
+        : await fetch(url, { ...request, body, keepalive });
+    if (response.ok) return response;
+    throw problem(response.status, await response.text());
+  }
 }
 
-/** The cluster remembers keys with the prefix `quorate-` for minutes, and others for hours. */
-function randomKey(timeout: number): string {
-  const bytes = crypto.getRandomValues(new Uint8Array(16));
-  const digits = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0"));
-  return (timeout <= 60_000 ? "quorate-" : "") + digits.join("");
+/** A failed attempt that does not tell the outcome of the command. */
+class AttemptFailure {
+  readonly type: string;
+  readonly message: string;
+  /** Tells if the failure ends only this attempt, all attempts at this node, or the call. */
+  readonly scope: "attempt" | "node" | "call";
+  readonly hadNoEffect: boolean;
+
+  constructor(type: string, message: string, scope: AttemptFailure["scope"], hadNoEffect: boolean) {
+    this.type = type;
+    this.message = message;
+    this.scope = scope;
+    this.hadNoEffect = hadNoEffect;
+  }
 }
 
-async function open(response: globalThis.Response, url: string, abort: AbortController) {
-  const session = response.headers.get("quorate-session") ?? "";
-  return { session, url, abort, events: events(response, abort) };
+/** Reads an error. Returns a `QuorateError` if it is the outcome of the command. */
+function problem(status: number, text: string): QuorateError | AttemptFailure {
+  const scope = [502, 503, 504].includes(status) ? "attempt" : "call";
+  let body: Partial<Record<"type" | "title" | "detail" | "applied" | "attempt" | "code", unknown>>;
+  try {
+    body = JSON.parse(text) ?? {};
+  } catch {
+    body = {};
+  }
+  const { type, title, detail, applied, attempt, code } = body;
+  // A proxy may answer with any body.
+  if (typeof type !== "string" || !type.startsWith("urn:quorate:")) {
+    return new AttemptFailure("http", `status ${status}: ${text}`, scope, false);
+  }
+  const slug = type.slice("urn:quorate:".length);
+  const message = `${title}: ${detail}${/^(invalid-payload|unknown-)/.test(slug) ? ADVICE : ""}`;
+  const isRefused = ["application-error", "module-trapped", "key-used"].includes(slug);
+  if (applied === "yes" || (applied === "no" && isRefused)) {
+    return new QuorateError(slug, message, applied, typeof code === "number" ? code : undefined);
+  }
+  return new AttemptFailure(slug, message, scope, applied === "no" || attempt === "not-applied");
 }
 
-/** Reads server-sent events. */
-async function* events(response: globalThis.Response, abort: AbortController) {
-  const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader();
+/** Reads an error of `fetch`. Only Node.js names its cause. */
+function connectionFailure(url: string, error: unknown): AttemptFailure {
+  const cause = (error as { cause?: unknown } | undefined)?.cause ?? error;
+  const { code, syscall } = (cause ?? {}) as { code?: unknown; syscall?: unknown };
+  if (/CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER/.test(String(code))) {
+    const remedy = 'for the TLS of a node, pass `ca`, and perhaps `serverName: "node"`';
+    return new AttemptFailure("tls", `no TLS with ${url}: ${cause}; ${remedy}`, "node", true);
+  }
+  if (code === "ERR_INVALID_URL") {
+    return new AttemptFailure("invalid-request", `\`${url}\` is not a URL`, "node", true);
+  }
+  const isUnsent = code === "ECONNREFUSED" || syscall === "connect" || syscall === "getaddrinfo";
+  return new AttemptFailure("timeout", `${url} does not answer: ${cause}`, "attempt", isUnsent);
+}
+
+/** Reads events, until the connection breaks. */
+async function* serverSentEvents({ response, abort }: EventSocket) {
+  const reader = response.body?.getReader();
+  const decoder = new TextDecoder();
   let event = { id: "", type: "", data: "" };
   let text = "";
-  for (;;) {
+  while (reader !== undefined) {
     const timer = setTimeout(() => abort.abort(), SILENCE_MAX);
-    const { done, value } = await reader.read().finally(() => clearTimeout(timer));
-    if (done) return;
-    const lines = (text + value).split("\n");
+    const chunk = await reader.read().catch(() => undefined);
+    clearTimeout(timer);
+    if (chunk === undefined || chunk.done) return;
+    const lines = (text + decoder.decode(chunk.value, { stream: true })).split("\n");
     text = lines.pop() ?? "";
     for (const line of lines) {
       if (line.startsWith("id: ")) event.id = line.slice(4);
       if (line.startsWith("event: ")) event.type = line.slice(7);
       if (line.startsWith("data: ")) event.data += line.slice(6);
       if (line !== "" || event.data === "") continue;
-      if (event.type === "error") throw new QuorateError("no-json", event.data, "no");
+      if (event.type === "error") throw new QuorateError("no-json", event.data, "unknown");
       yield event;
       event = { id: "", type: "", data: "" };
     }
   }
+}
+
+function aborted(signal: AbortSignal): Promise<unknown> {
+  return new Promise((resolve) => signal.addEventListener("abort", resolve));
+}
+
+function sleep(milliseconds: number, signal: AbortSignal | undefined): Promise<void> {
+  return new Promise((resolve) => {
+    const wake = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", wake);
+      resolve();
+    };
+    const timer = setTimeout(wake, signal?.aborted ? 0 : milliseconds);
+    signal?.addEventListener("abort", wake);
+  });
+}
+
+function randomDigits(): string {
+  const bytes = crypto.getRandomValues(new Uint8Array(16));
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+}
+
+// Differences between Node.js and browsers.
+
+interface NodeJsResponse {
+  statusCode: number;
+  headers: Record<string, string>;
+  on(event: "data" | "end" | "error", listener: (value: Uint8Array) => void): void;
+}
+
+interface NodeJsHttps {
+  request(
+    url: string,
+    options: object,
+    respond: (response: NodeJsResponse) => void,
+  ): { on(event: "error", listener: (error: unknown) => void): void; end(body: string): void };
+}
+
+const platform = globalThis as unknown as {
+  process?: {
+    versions?: { node?: string };
+    on?(event: string, listener: () => void): void;
+    getBuiltinModule?(name: "node:https"): NodeJsHttps;
+  };
+  addEventListener?(event: string, listener: (event: { persisted: boolean }) => void): void;
+  /** Streams by server. All generated clients of a page share the browser's connections. */
+  quorateServers?: Map<string, { streams: number; multiplexes?: Promise<boolean> | undefined }>;
+};
+const isPage = "isSecureContext" in platform && platform.process?.versions?.node === undefined;
+
+/** The `fetch` of Node.js has no options for TLS. */
+function fetchWithTls(url: string, options: object, body: string): Promise<globalThis.Response> {
+  const https = platform.process?.getBuiltinModule?.("node:https");
+  if (https === undefined) {
+    const message = "`ca` and `serverName` need Node.js 20.16; or set NODE_EXTRA_CA_CERTS";
+    throw new AttemptFailure("tls", message, "call", true);
+  }
+  return new Promise((resolve, reject) => {
+    const request = https.request(url, options, (response) => {
+      const { statusCode: status, headers } = response;
+      const stream = new ReadableStream<Uint8Array>({
+        start(controller) {
+          response.on("data", (chunk) => controller.enqueue(chunk));
+          response.on("end", () => controller.close());
+          response.on("error", (error) => controller.error(error));
+        },
+      });
+      try {
+        resolve(new globalThis.Response(status === 204 ? null : stream, { status, headers }));
+      } catch (error) {
+        reject(error);
+      }
+    });
+    request.on("error", reject);
+    request.end(body);
+  });
+}
+
+/** Counts a stream until `signal` ends it. Fails if the stream would block the calls of the page. */
+async function reservePageConnection(
+  url: string,
+  signal: AbortSignal,
+  probe: () => Promise<boolean>,
+): Promise<void> {
+  const { location } = platform as { location?: { href: string } };
+  const { origin, protocol } = new URL(url, location?.href);
+  platform.quorateServers ??= new Map();
+  const server = platform.quorateServers.get(origin) ?? { streams: 0 };
+  platform.quorateServers.set(origin, server);
+  if (server.streams >= PAGE_STREAMS_MAX) {
+    // Browsers use HTTP/2 only with TLS.
+    server.multiplexes ??= protocol === "https:" ? probe() : Promise.resolve(false);
+    const multiplexes = await server.multiplexes.catch((error) => {
+      server.multiplexes = undefined;
+      throw error;
+    });
+    if (!multiplexes) {
+      const message =
+        `a page can have ${PAGE_STREAMS_MAX} streams to ${origin}; run all subscriptions in one ` +
+        "`session()` and read its `requests()`, or use a proxy with HTTP/2";
+      throw new AttemptFailure("too-many-streams", message, "node", true);
+    }
+  }
+  if (signal.aborted) return;
+  server.streams += 1;
+  signal.addEventListener("abort", () => {
+    server.streams -= 1;
+  });
+}
+
+const openSessions = new Set<ClusterLink>();
+let watchesExit = false;
+
+function closeAtExit(link: ClusterLink): void {
+  openSessions.add(link);
+  if (watchesExit) return;
+  watchesExit = true;
+  const closeAll = () => {
+    for (const session of openSessions) session.close().catch(() => {});
+  };
+  platform.process?.on?.("beforeExit", closeAll);
+  platform.addEventListener?.("pagehide", (event) => event.persisted || closeAll());
+}
+
+// Numbers. `JSON.parse` and `JSON.stringify` would round integers above 2^53.
+
+/** A type of the module, as far as it tells integers from floats. `wide` may exceed 2^53. */
+type JsonShape =
+  | "any"
+  | "null"
+  | "boolean"
+  | "string"
+  | "float"
+  | "integer"
+  | "wide"
+  | ["constant", string]
+  | ["named", string]
+  | ["list", JsonShape]
+  | ["tuple", JsonShape[]]
+  | ["union", JsonShape[]]
+  | ["object", [name: string, shape: JsonShape, isRequired: boolean][], others?: JsonShape];
+
+/** True if wide integers have the type `bigint`. */
+const EXACT: boolean = false;
+const SHAPES: Record<string, JsonShape> = {
+  "command": ["named", "#Command"],
+  "response": ["named", "#Response"],
+  "query": ["named", "#Query"],
+  "answer": ["named", "#Answer"],
+  "request": ["named", "#Notification"],
+  "command/set": ["object", [["key", "string", true], ["value", "string", true]]],
+  "command/get": ["object", [["key", "string", true]]],
+  "command/delete": ["object", [["key", "string", true]]],
+  "command/compare-and-set": ["object", [["key", "string", true], ["value", "string", true], ["expected", ["union", ["string", "null"]], false]]],
+  "command/watch": ["object", [["key", "string", true]]],
+  "command/unwatch": ["object", [["key", "string", true]]],
+  "query/get": ["object", [["key", "string", true]]],
+  "query/range": ["object", [["end", ["union", ["string", "null"]], false], ["limit", "integer", false], ["start", "string", false]]],
+  "#Answer": ["union", [["object", [["value", ["union", ["string", "null"]], true]]], ["object", [["range", ["object", [["entries", ["list", ["named", "#Entry"]], true], ["more", "boolean", true]]], true]]]]],
+  "#Command": ["union", [["object", [["set", ["object", [["key", "string", true], ["value", "string", true]]], true]]], ["object", [["get", ["object", [["key", "string", true]]], true]]], ["object", [["delete", ["object", [["key", "string", true]]], true]]], ["object", [["compare-and-set", ["object", [["key", "string", true], ["value", "string", true], ["expected", ["union", ["string", "null"]], false]]], true]]], ["object", [["watch", ["object", [["key", "string", true]]], true]]], ["object", [["unwatch", ["object", [["key", "string", true]]], true]]]]],
+  "#Entry": ["object", [["key", "string", true], ["value", "string", true]]],
+  "#Notification": ["union", [["object", [["value", ["object", [["key", "string", true], ["value", "string", true]]], true]]], ["object", [["deleted", ["object", [["key", "string", true]]], true]]]]],
+  "#Query": ["union", [["object", [["get", ["object", [["key", "string", true]]], true]]], ["object", [["range", ["object", [["end", ["union", ["string", "null"]], false], ["limit", "integer", false], ["start", "string", false]]], true]]]]],
+  "#Response": ["union", [["constant", "done"], ["object", [["value", ["union", ["string", "null"]], true]]], ["object", [["deleted", "boolean", true]]], ["object", [["compare-and-set", ["object", [["previous", ["union", ["string", "null"]], true], ["swapped", "boolean", true]]], true]]]]],
+};
+
+function shapeOf(name: string): JsonShape {
+  return SHAPES[name] ?? "any";
+}
+
+function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+function has(object: Record<string, unknown>, name: string): boolean {
+  return Object.getOwnPropertyDescriptor(object, name) !== undefined && object[name] !== undefined;
+}
+
+/** Parses JSON. Every integer becomes a `bigint`. */
+function parse(text: string): unknown {
+  const mark = randomDigits();
+  const marked = text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, (token) =>
+    /^(0|-?[1-9]\d*)$/.test(token) ? `"${mark}${token}"` : token,
+  );
+  try {
+    return JSON.parse(marked, (_, value) =>
+      typeof value === "string" && value.startsWith(mark) ? BigInt(value.slice(32)) : value,
+    );
+  } catch {
+    throw new QuorateError("http", `the response is not JSON: ${text}`, "unknown");
+  }
+}
+
+/** Gives each integer of a parsed value the type that the module declares. */
+function decode(value: unknown, declared: JsonShape): unknown {
+  const shape = select(value, declared);
+  if (typeof value === "bigint") {
+    const isSafe = Number.isSafeInteger(Number(value));
+    if (shape === "float" || (isSafe && !(EXACT && shape === "wide"))) return Number(value);
+    if (EXACT) return value;
+    throw largeNumber(value, "yes");
+  }
+  if (Array.isArray(value)) return value.map((item, at) => decode(item, partOf(shape, at)));
+  if (!isObject(value)) return value;
+  const entries = Object.entries(value);
+  return Object.fromEntries(entries.map(([name, it]) => [name, decode(it, partOf(shape, name))]));
+}
+
+/** Writes JSON. `applied` is for errors. */
+function encode(given: unknown, declared: JsonShape, applied: QuorateError["applied"]): string {
+  const { toJSON } = (isObject(given) ? given : {}) as { toJSON?: unknown };
+  const value: unknown = typeof toJSON === "function" ? toJSON.call(given) : given;
+  const shape = select(value, declared);
+  if (typeof value === "bigint") return String(value);
+  if (typeof value === "number") {
+    if (!Number.isFinite(value)) {
+      throw new QuorateError("invalid-payload", `JSON has no number ${value}`, applied);
+    }
+    if (!Number.isInteger(value)) return String(value);
+    if (shape === "integer" || shape === "wide") {
+      if (!Number.isSafeInteger(value)) throw largeNumber(value, applied);
+      return String(value);
+    }
+    // These forms tell the module that the number is a float.
+    if (!Number.isSafeInteger(value)) return value.toExponential();
+    if (shape === "float" && Object.is(value, -0)) return "-0.0";
+    return EXACT && shape === "float" ? `${value}.0` : String(value);
+  }
+  if (Array.isArray(value)) {
+    return `[${Array.from(value, (item, at) => encode(item, partOf(shape, at), applied))}]`;
+  }
+  if (!isObject(value)) return JSON.stringify(value) ?? "null";
+  const fields = Object.entries(value)
+    .filter(([, it]) => it !== undefined && typeof it !== "function")
+    .map(([name, it]) => `${JSON.stringify(name)}:${encode(it, partOf(shape, name), applied)}`);
+  return `{${fields}}`;
+}
+
+function largeNumber(value: number | bigint, applied: QuorateError["applied"]): QuorateError {
+  const remedy = EXACT ? "pass a `bigint`" : "`quorate generate ts --exact` uses `bigint`";
+  const message = `the integer ${value} is too large for a \`number\`; ${remedy}`;
+  return new QuorateError("large-number", message, applied);
+}
+
+/** Returns the shape of an item or a field. */
+function partOf(shape: JsonShape, key: number | string): JsonShape {
+  if (typeof shape === "string") return "any";
+  if (shape[0] === "list") return shape[1];
+  if (shape[0] === "tuple") return shape[1][Number(key)] ?? "any";
+  if (shape[0] !== "object") return "any";
+  return shape[1].find(([name]) => name === key)?.[1] ?? shape[2] ?? "any";
+}
+
+/** Follows names, and returns the variant of a union that describes `value` best. */
+function select(value: unknown, shape: JsonShape): JsonShape {
+  if (typeof shape === "string") return shape;
+  if (shape[0] === "named") return select(value, shapeOf(shape[1]));
+  if (shape[0] !== "union") return shape;
+  const find = (isStrict: boolean) => shape[1].find((variant) => fits(value, variant, isStrict));
+  return select(value, find(true) ?? find(false) ?? "any");
+}
+
+/** Without `isStrict`, unknown fields and the kind of a number do not matter. */
+function fits(value: unknown, shape: JsonShape, isStrict: boolean): boolean {
+  const isNumber = typeof value === "number" || typeof value === "bigint";
+  if (shape === "any") return true;
+  if (shape === "null") return value === null;
+  if (shape === "float") return isStrict ? typeof value === "number" : isNumber;
+  if (shape === "integer" || shape === "wide") {
+    if (!isNumber || !isStrict) return isNumber;
+    if (Object.is(value, -0)) return false;
+    if (shape === "wide" && typeof value === "bigint") return true;
+    return Number.isSafeInteger(Number(value)) && !(EXACT && shape === "wide");
+  }
+  if (typeof shape === "string") return typeof value === shape;
+  if (shape[0] === "constant") return value === shape[1];
+  if (shape[0] === "named") return fits(value, shapeOf(shape[1]), isStrict);
+  if (shape[0] === "union") return shape[1].some((variant) => fits(value, variant, isStrict));
+  if (shape[0] !== "object") {
+    if (!Array.isArray(value)) return false;
+    if (shape[0] === "tuple" && shape[1].length !== value.length) return false;
+    return value.every((item, at) => fits(item, partOf(shape, at), isStrict));
+  }
+  if (!isObject(value)) return false;
+  const [, fields, others] = shape;
+  const unknown = Object.keys(value).filter(
+    (key) => has(value, key) && !fields.some(([name]) => name === key),
+  );
+  return (
+    fields.every(([name, , isRequired]) => !isRequired || has(value, name)) &&
+    fields.every(([name, field]) => !has(value, name) || fits(value[name], field, isStrict)) &&
+    unknown.every((key) => (others === undefined ? !isStrict : fits(value[key], others, isStrict)))
+  );
 }
 
 /** Answer to a query. */

@@ -1,30 +1,18 @@
 //! Clients in Python.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use heck::{ToSnakeCase as _, ToUpperCamelCase as _};
 
-use super::{unreserved, unused};
-use crate::{Field, Operation, Schema, Type, Variant};
+use super::merge::Merged;
+use super::names::{Scope, identifier, is_identifier};
+use super::{Language, Precision, comment_lines, heading, quoted, shapes, union};
+use crate::{Field, Operation, Schema, Type, path_segment};
 
 const RUNTIME: &str = include_str!("runtime.py");
-/// Names that the runtime uses.
-const TYPES: &[&str] = &[
-    "Any",
-    "Exception",
-    "Generic",
-    "Iterator",
-    "Literal",
-    "NotRequired",
-    "Self",
-    "final",
-    "Quorate",
-    "QuorateError",
-    "TypeAlias",
-    "TypeVar",
-    "TypedDict",
-];
+/// Names of types that get a `_`, although the runtime does not use them.
+const TYPES: &[&str] = &["Iterator"];
 /// Names of members that every client has, and of functions that its methods use.
 const MEMBERS: &[&str] = &["query", "session", "requests", "stream", "cast", "idempotency_key"];
 /// Words of the language, and names of types in annotations.
@@ -34,107 +22,230 @@ const WORDS: &[&str] = &[
     "global", "if", "import", "in", "int", "is", "lambda", "list", "nonlocal", "not", "or", "pass",
     "raise", "return", "self", "str", "try", "while", "with", "yield",
 ];
+/// Modules and functions that the runtime uses.
+const GLOBALS: &str = "abc annotations asyncio contextlib copy final functools http io json os socket \
+    ssl time urllib uuid weakref all any bytes classmethod enumerate isinstance iter len max min \
+    next object property repr set super tuple type";
+/// The built-in exceptions of Python, without `Error`.
+const ERRORS: &str = "Arithmetic Assertion Attribute BlockingIO BrokenPipe Buffer ChildProcess \
+    Connection ConnectionAborted ConnectionRefused ConnectionReset EOF \
+    Environment FileExists FileNotFound FloatingPoint IO Import Indentation \
+    Index Interrupted IsADirectory Key Lookup Memory ModuleNotFound Name \
+    NotADirectory NotImplemented OS Overflow Permission ProcessLookup Recursion \
+    Reference Runtime Syntax System Tab Timeout Type UnboundLocal Unicode \
+    UnicodeDecode UnicodeEncode UnicodeTranslate Value ZeroDivision";
+/// Methods and types of a module may hide the plain names of these.
+const TUPLE: &str = "_builtins.tuple";
+const PROPERTY: &str = "_builtins.property";
+const NEVER: &str = "_typing.Never";
+/// Names that the runtime imports for the generated code.
+const IMPORTS: &[&str] = &["Literal", "NotRequired", "TypeAlias", "TypedDict", "final"];
 
-pub(super) fn client(schema: &Schema) -> String {
-    let Schema { name, version, .. } = schema;
-    let mut file = format!(
-        "\"\"\"Client of {name} {version}, written by `quorate generate py`. Do not edit.\"\"\"\n\n"
-    );
-    file += RUNTIME;
-    let mut types = Types {
-        used: schema.types.keys().map(|name| type_name(name)).collect(),
-        text: String::new(),
-    };
+pub(super) fn client(schema: &Schema, precision: Precision) -> String {
+    let mut types = Types::new(schema, precision);
     for (name, definition) in &schema.types {
-        types.define(&type_name(name), &definition.ty, definition.description.as_deref());
+        let name = types.names[name.as_str()].clone();
+        types.define(&name, &definition.ty, definition.description.as_deref());
     }
-    let class = unused(unreserved(name.to_upper_camel_case(), TYPES), &mut types.used);
+    let class = types.add_name(&schema.name.to_upper_camel_case());
     let command = types.inline(&schema.command, "Command");
     let request = types.inline(&schema.request, "Request");
-    let mut methods = String::new();
-    let commands = schema.commands();
-    for operation in &commands {
-        let (returns, result) = schema.returned(operation, &schema.response);
-        types.method("call", schema, operation, returns, result, &mut methods);
+
+    let mut members = Scope::default();
+    let mut methods = types.methods(Action::Call, &mut members);
+    if methods.is_empty() {
+        methods.push(Method {
+            name: "run".to_owned(),
+            description: Some("Runs a command.".to_owned()),
+            parameters: vec![format!("command: {command}"), "*".to_owned(), KEY.to_owned()],
+            call: "self._call(\"\", command, None, idempotency_key)".to_owned(),
+            result: types.inline(&schema.response, "Response"),
+        });
     }
-    if commands.is_empty() {
-        let result = types.inline(&schema.response, "Response");
-        let _ = write!(
-            methods,
-            "\n    def run(self, command: {command}, *, idempotency_key: str | None = None) -> {result}:\n        \
-             \"\"\"Runs a command.\"\"\"\n        \
-             return cast({result:?}, self._call(\"\", command, None, idempotency_key))\n"
-        );
-    }
-    let queries = schema.queries();
-    let mut query_class = String::new();
-    if queries.is_empty() {
+    let mut queries = None;
+    if schema.queries().is_empty() {
         let result = types.inline(&schema.answer, "Answer");
-        let (parameter, argument) = match schema.resolve(&schema.query) {
-            Type::Null => (String::new(), "None"),
-            _ => (format!(", query: {}", types.inline(&schema.query, "Query")), "query"),
+        let (parameters, argument) = match schema.resolve(&schema.query) {
+            Type::Null => (Vec::new(), "None"),
+            _ => (vec![format!("query: {}", types.inline(&schema.query, "Query"))], "query"),
         };
-        let _ = write!(
-            methods,
-            "\n    def query(self{parameter}) -> {result}:\n        \
-             \"\"\"Answers a query.\"\"\"\n        \
-             return cast({result:?}, self._ask(\"\", {argument}, None))\n"
-        );
+        methods.push(Method {
+            name: "query".to_owned(),
+            description: Some("Answers a query.".to_owned()),
+            parameters,
+            call: format!("self._ask(\"\", {argument}, None)"),
+            result,
+        });
     } else {
-        let name = unused(format!("{class}Queries"), &mut types.used);
-        query_class = format!(
-            "\n\nclass {name}:\n    \"\"\"The queries of {}.\"\"\"\n\n    \
-             def __init__(self, client: {class}) -> None:\n        \
-             self._ask = client._ask\n",
-            schema.name
-        );
-        for operation in &queries {
-            let (returns, result) = schema.returned(operation, &schema.answer);
-            types.method("ask", schema, operation, returns, result, &mut query_class);
-        }
-        methods += &format!(
-            "\n    @property\n    def query(self) -> {name}:\n        \"\"\"The queries.\"\"\"\n        \
-             return {name}(self)\n"
-        );
+        let name = types.add_name(&format!("{class}Queries"));
+        queries = Some((name, types.methods(Action::Ask, &mut Scope::default())));
     }
-    let description = format!("Calls the module {name} through any node of its cluster.");
-    file += &types.text;
-    let _ = write!(
-        file,
-        "\n\nclass {class}(Quorate[{command:?}, {request:?}]):\n    \"\"\"{description}\"\"\"\n{methods}{query_class}"
-    );
-    file
+
+    let mut file = std::mem::take(&mut types.text);
+    for is_async in [false, true] {
+        let mut name = |name: &str| {
+            if is_async { types.add_name(&format!("Async{name}")) } else { name.to_owned() }
+        };
+        let class = name(&class);
+        let (base, how) =
+            if is_async { ("_AsyncQuorate", ", with asyncio") } else { ("Quorate", "") };
+        let description =
+            format!("Calls the module {} through any node of its cluster{how}.", schema.name);
+        let (command, request) = (quoted(&command), quoted(&request));
+        let description = docstring(&description, "    ");
+        let _ = write!(file, "\n\nclass {class}({base}[{command}, {request}]):\n{description}");
+        file.extend(methods.iter().map(|method| method.text(is_async)));
+        if let Some((queries_class, queries)) = &queries {
+            let name = name(queries_class);
+            let _ = write!(
+                file,
+                "\n    @{PROPERTY}\n    def query(self) -> {name}:\n        \"\"\"The queries.\"\"\"\n        \
+                 return {name}(self)\n\n\nclass {name}:\n    \"\"\"The queries of `{class}`.\"\"\"\n\n    \
+                 def __init__(self, client: {class}) -> None:\n        self._ask = client._ask\n"
+            );
+            file.extend(queries.iter().map(|method| method.text(is_async)));
+        }
+    }
+    let heading = docstring(&heading(schema, "py", precision), "");
+    format!("{heading}\n{}\n{file}", runtime(schema, precision, &mut members, &file))
 }
 
-fn type_name(name: &str) -> String {
-    unreserved(name.to_owned(), TYPES)
+/// Returns the runtime for the generated `code`.
+fn runtime(schema: &Schema, precision: Precision, members: &mut Scope, code: &str) -> String {
+    let mut runtime = RUNTIME
+        .replace("close_session", &members.add("close_session".to_owned()))
+        .replace("  # noqa: F401", "");
+    for name in IMPORTS.iter().filter(|name| !code.contains(**name)) {
+        runtime = runtime.replace(&format!("\n    {name},"), "");
+    }
+    if !code.contains(NEVER) {
+        runtime = runtime.replace("\nimport typing as _typing", "");
+    }
+    let mut has_tuples = false;
+    schema.visit(&mut |_, ty| has_tuples |= matches!(ty, Type::Tuple(_)));
+    if !has_tuples || precision == Precision::Loose {
+        return runtime;
+    }
+    let entries = shapes::entries(schema, Language::Python);
+    let entries: String = entries.iter().map(|entry| format!("    {entry},\n")).collect();
+    let table = "_SHAPES: dict[str, Any] = {";
+    runtime.replace(table, &format!("{table}\n{entries}"))
+}
+
+/// The last parameter of a command.
+const KEY: &str = "idempotency_key: str | None = None";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Action {
+    Call,
+    Ask,
+}
+
+/// The method for a command or query.
+struct Method {
+    name: String,
+    description: Option<String>,
+    parameters: Vec<String>,
+    /// Expression that calls the runtime.
+    call: String,
+    result: String,
+}
+
+impl Method {
+    fn text(&self, is_async: bool) -> String {
+        let Self { name, description, parameters, call, result } = self;
+        let (def, wait) = if is_async { ("async def", "await ") } else { ("def", "") };
+        let parameters = match &parameters[..] {
+            [] => "self".to_owned(),
+            parameters => {
+                format!("\n        self,\n        {},\n    ", parameters.join(",\n        "))
+            }
+        };
+        let description =
+            description.as_ref().map(|it| docstring(it, "        ")).unwrap_or_default();
+        let body = match result.as_str() {
+            "None" => format!("{wait}{call}"),
+            // The runtime returns `Any`.
+            "Any" => format!("return {wait}{call}"),
+            result => format!("return cast({}, {wait}{call})", quoted(result)),
+        };
+        format!("\n    {def} {name}({parameters}) -> {result}:\n{description}        {body}\n")
+    }
+}
+
+/// Returns the names that the runtime needs. A type of the module with such a name gets another one.
+fn runtime_names() -> Scope {
+    let comments = [("\"\"\"", "\"\"\""), ("#", "\n"), ("\"", "\""), ("'", "'")];
+    let mut names = Scope::of_code(RUNTIME, &comments);
+    // The others are local variables.
+    names.0.retain(|name| !name.starts_with(char::is_lowercase));
+    GLOBALS.split(' ').for_each(|name| names.insert(name));
+    names
+}
+
+fn may_be_built_in(name: &str) -> bool {
+    let others = ["Warning", "Exception", "ExceptionGroup", "Exit", "Iteration", "Interrupt"];
+    name.starts_with(|char: char| char.is_ascii_lowercase())
+        || ["Ellipsis", "NotImplemented"].contains(&name)
+        || others.iter().any(|end| name.ends_with(end))
+        || name.strip_suffix("Error").is_some_and(|it| ERRORS.split(' ').any(|known| known == it))
 }
 
 fn is_variable(name: &str) -> bool {
-    let is_letter = |char: char| char.is_ascii_alphanumeric() || char == '_';
-    name.chars().all(is_letter) && !WORDS.contains(&name) && !name.starts_with(char::is_numeric)
+    is_identifier(name) && name.is_ascii() && !WORDS.contains(&name) && !name.starts_with("__")
 }
 
 fn variable(name: &str) -> String {
-    unreserved(unreserved(name.to_snake_case(), MEMBERS), WORDS)
+    identifier(&identifier(&name.to_snake_case(), MEMBERS), WORDS)
 }
 
 /// The definitions of types. Python needs a name for each type with fields.
-struct Types {
-    used: BTreeSet<String>,
+struct Types<'a> {
+    schema: &'a Schema,
+    precision: Precision,
+    used: Scope,
+    names: BTreeMap<&'a str, String>,
+    /// Other names for types that hide a built-in one. mypy takes a name before its definition
+    /// for the built-in type.
+    aliases: BTreeMap<String, String>,
     text: String,
 }
 
-impl Types {
+impl<'a> Types<'a> {
+    fn new(schema: &'a Schema, precision: Precision) -> Self {
+        let mut used = runtime_names();
+        WORDS.iter().chain(MEMBERS).chain(&["run", "extra"]).for_each(|word| used.insert(word));
+        // A method or a parameter would hide a type of the same name.
+        schema.visit(&mut |_, ty| match ty {
+            Type::Constant(name) => used.insert(&variable(name)),
+            Type::Object(fields) => fields.iter().for_each(|it| used.insert(&variable(&it.name))),
+            _ => {}
+        });
+        let names = schema.types.keys().map(|it| (it.as_str(), used.add(identifier(it, TYPES))));
+        let names: BTreeMap<_, _> = names.collect();
+        let built_in = names.values().filter(|name| may_be_built_in(name));
+        let aliases = built_in.map(|name| (name.clone(), used.add(format!("_{name}")))).collect();
+        Self { schema, precision, used, names, aliases, text: String::new() }
+    }
+
+    fn add_name(&mut self, name: &str) -> String {
+        self.used.add(identifier(name, TYPES))
+    }
+
     fn define(&mut self, name: &str, ty: &Type, description: Option<&str>) {
+        let ty = if self.precision == Precision::Exact { ty } else { ty.outline() };
         let definition = match ty {
             Type::Object(fields) => self.typed_dict(name, fields),
-            other => {
-                let ty = self.inline(other, name);
-                format!("{name}: TypeAlias = {ty:?}\n")
-            }
+            other => format!("{name}: TypeAlias = {}\n", quoted(&self.inline(other, name))),
         };
-        self.text += &format!("\n{}{definition}", comment(description));
+        // Without the colon, a line such as `type: a` would be an annotation.
+        let lines = comment_lines(description.unwrap_or_default());
+        let comment: String =
+            lines.iter().map(|line| format!("#: {line}").trim_end().to_owned() + "\n").collect();
+        self.text += &format!("\n{comment}{definition}");
+        if let Some(alias) = self.aliases.get(name) {
+            self.text += &format!("\n{alias}: TypeAlias = {name}\n");
+        }
     }
 
     fn typed_dict(&mut self, name: &str, fields: &[Field]) -> String {
@@ -157,140 +268,202 @@ impl Types {
             let fields = if fields.is_empty() { "    pass\n" } else { &fields };
             return format!("@final\nclass {name}(TypedDict):\n{fields}");
         }
-        let fields = fields.map(|(field, ty)| format!("    {:?}: {ty:?},\n", field.name));
-        format!("{name} = TypedDict({name:?}, {{\n{}}})\n", fields.collect::<String>())
+        let fields = fields.map(|(it, ty)| format!("    {}: {},\n", quoted(&it.name), quoted(&ty)));
+        format!("{name} = TypedDict(\"{name}\", {{\n{}}})\n", fields.collect::<String>())
     }
 
     /// Writes a type within another one. `context` becomes the name of a type with fields.
     fn inline(&mut self, ty: &Type, context: &str) -> String {
+        let is_exact = self.precision == Precision::Exact;
         match ty {
             Type::Any => "Any".to_owned(),
             Type::Null => "None".to_owned(),
             Type::Boolean => "bool".to_owned(),
+            Type::Integer { min, max } if is_exact && min == max => format!("Literal[{min}]"),
             Type::Integer { .. } => "int".to_owned(),
             Type::Number => "float".to_owned(),
             Type::Text => "str".to_owned(),
-            Type::Constant(text) => format!("Literal['{}']", text.escape_default()),
+            Type::Constant(text) => format!("Literal[{}]", single_quoted(text)),
             Type::List(item) => format!("list[{}]", self.inline(item, &format!("{context}Item"))),
             Type::Tuple(items) => {
-                let mut types: Vec<String> = Vec::new();
-                for item in items {
-                    let ty = self.inline(item, &format!("{context}Item"));
-                    if !types.contains(&ty) {
-                        types.push(ty);
-                    }
+                let context = format!("{context}Item");
+                let items: Vec<_> = items.iter().map(|item| self.inline(item, &context)).collect();
+                if !is_exact {
+                    return format!("list[{}]", union(items, NEVER));
                 }
-                // JSON has no tuples.
-                format!("list[{}]", types.join(" | "))
+                let items = if items.is_empty() { "()".to_owned() } else { items.join(", ") };
+                format!("{TUPLE}[{items}]")
             }
             Type::Map(value) => {
                 format!("dict[str, {}]", self.inline(value, &format!("{context}Value")))
             }
             Type::Object(fields) => {
-                let name = unused(context.to_owned(), &mut self.used);
+                let name = self.add_name(context);
                 let definition = self.typed_dict(&name, fields);
                 self.text += &format!("\n{definition}");
                 name
             }
-            Type::Named(name) => type_name(name),
+            Type::Named(name) => {
+                let name = &self.names[name.as_str()];
+                self.aliases.get(name).unwrap_or(name).clone()
+            }
             Type::OneOf(variants) => {
-                let mut types: Vec<String> = Vec::new();
-                for Variant { ty, .. } in variants {
-                    let context = match ty {
+                let types = variants.iter().map(|variant| {
+                    let context = match variant.ty.outline() {
                         Type::Object(fields) if fields.len() == 1 => {
                             format!("{context}{}", fields[0].name.to_upper_camel_case())
                         }
                         _ => context.to_owned(),
                     };
-                    types.push(self.inline(ty, &context));
-                }
-                types.join(" | ")
+                    self.inline(&variant.ty, &context)
+                });
+                union(types, NEVER)
+            }
+            Type::All(_) if !is_exact => self.inline(ty.outline(), context),
+            Type::All(_) => {
+                let forms = self.schema.merge(ty);
+                union(forms.iter().map(|form| self.merged(form, context)), NEVER)
             }
         }
     }
 
-    /// Writes the method for a command or query.
-    fn method(
-        &mut self,
-        action: &str,
-        schema: &Schema,
-        operation: &Operation<'_>,
-        returns: Option<&str>,
-        result: &Type,
-        text: &mut String,
-    ) {
-        let context = format!("{}Result", operation.name.to_upper_camel_case());
-        let result = self.inline(result, &context);
-        let name = variable(operation.name);
-        let (mut parameters, content) = match operation.argument {
-            None => (Vec::new(), "ABSENT".to_owned()),
-            Some(argument) => match schema.fields(argument) {
-                Some(fields) => self.fields(operation, fields),
-                None => {
-                    let context = operation.name.to_upper_camel_case();
-                    let parameter = format!("value: {}", self.inline(argument, &context));
-                    (vec![parameter], "value".to_owned())
-                }
-            },
-        };
-        let key = if action == "call" { ", idempotency_key" } else { "" };
-        if action == "call" {
-            if !parameters.iter().any(|parameter| parameter == "*") {
-                parameters.push("*".to_owned());
-            }
-            parameters.push("idempotency_key: str | None = None".to_owned());
+    fn merged(&mut self, Merged { ty, others }: &Merged, context: &str) -> String {
+        let Type::Object(fields) = ty else { return self.inline(ty, context) };
+        if others.is_some() {
+            // A `TypedDict` cannot have other keys.
+            return "dict[str, Any]".to_owned();
         }
-        let parameters: String =
-            parameters.iter().map(|parameter| format!(",\n        {parameter}")).collect();
-        let description = match &operation.variant.description {
-            Some(text) => format!(
-                "        \"\"\"{}\"\"\"\n",
-                text.replace('\\', "\\\\").replace("\"\"\"", "'''")
-            ),
-            None => String::new(),
-        };
-        let returns = returns.map_or_else(|| "None".to_owned(), |name| format!("{name:?}"));
-        let path = format!("/{}", operation.name);
-        let call = format!("self._{action}({path:?}, {content}, {returns}{key})");
-        let body = match result.as_str() {
-            "None" => call,
-            result => format!("return cast({result:?}, {call})"),
-        };
-        let separator = if parameters.is_empty() { "" } else { ",\n    " };
-        *text += &format!(
-            "\n    def {name}(\n        self{parameters}{separator}) -> {result}:\n{description}        {body}\n"
-        )
-        .replace("(\n        self)", "(self)");
+        let tags = fields.iter().filter_map(|field| match &field.ty {
+            Type::Constant(tag) => Some(tag.to_upper_camel_case()),
+            _ => None,
+        });
+        self.inline(ty, &format!("{context}{}", tags.collect::<String>()))
     }
 
-    /// Returns the parameters for the fields of a command, and the expression for its content.
-    fn fields(&mut self, operation: &Operation<'_>, fields: &[Field]) -> (Vec<String>, String) {
-        let (mut parameters, mut given, mut optional) = (vec!["*".to_owned()], vec![], vec![]);
+    fn methods(&mut self, action: Action, members: &mut Scope) -> Vec<Method> {
+        let schema = self.schema;
+        let (operations, results, function, key) = match action {
+            Action::Call => (schema.commands(), &schema.response, "_call", ", idempotency_key"),
+            Action::Ask => (schema.queries(), &schema.answer, "_ask", ""),
+        };
+        let method = |operation: &Operation<'_>| {
+            let (returns, result) = schema.returned(operation, results);
+            let context = operation.name.to_upper_camel_case();
+            let result = self.inline(result, &format!("{context}Result"));
+            let (mut parameters, content) = match operation.argument {
+                None => (Vec::new(), "ABSENT".to_owned()),
+                Some(argument) => self.keywords(operation.name, argument).unwrap_or_else(|| {
+                    (
+                        vec![format!("value: {}", self.inline(argument, &context))],
+                        "value".to_owned(),
+                    )
+                }),
+            };
+            if action == Action::Call {
+                if !parameters.iter().any(|parameter| parameter == "*") {
+                    parameters.push("*".to_owned());
+                }
+                parameters.push(KEY.to_owned());
+            }
+            let returns = returns.map_or_else(|| "None".to_owned(), quoted);
+            let path = path_segment(operation.name);
+            Method {
+                name: members.add(variable(operation.name)),
+                description: operation.variant.description.clone(),
+                parameters,
+                call: format!("self.{function}(\"/{path}\", {content}, {returns}{key})"),
+                result,
+            }
+        };
+        operations.iter().map(method).collect()
+    }
+
+    /// Returns a parameter for each field of a command, and the expression for its content. `None`
+    /// if the command is not one object.
+    fn keywords(&mut self, operation: &str, argument: &Type) -> Option<(Vec<String>, String)> {
+        let schema = self.schema;
+        let outline = schema.fields(argument)?;
+        let forms = schema.merge(argument);
+        // The parameter `extra` takes the keys that have no parameter.
+        let (fields, others) = match &forms[..] {
+            [Merged { ty: Type::Object(fields), others }] if self.precision == Precision::Exact => {
+                (&fields[..], others.as_ref())
+            }
+            _ if self.precision == Precision::Exact => return None,
+            [Merged { ty: Type::Object(fields), others: None }] if fields == outline => {
+                (outline, None)
+            }
+            _ => (outline, Some(&Type::Any)),
+        };
+        let mut names = Scope::default();
+        let (mut parameters, mut entries) = (vec![], vec![]);
+        let (mut optional, mut nullable) = (vec![], vec![]);
         for Field { name, ty, is_required, .. } in fields {
-            let context = format!("{} {name}", operation.name).to_upper_camel_case();
-            let ty = self.inline(ty, &context);
-            let parameter = variable(name);
-            let entry = format!("{name:?}: {parameter}");
+            let text = self.inline(ty, &format!("{operation} {name}").to_upper_camel_case());
+            let parameter = names.add(variable(name));
+            let entry = format!("{}: {parameter}", quoted(name));
             if *is_required {
-                parameters.push(format!("{parameter}: {ty}"));
-                given.push(entry);
+                parameters.push(format!("{parameter}: {text}"));
+                entries.push(entry);
+                continue;
+            }
+            optional.push(entry);
+            if schema.merge(ty).iter().any(|form| matches!(form.ty, Type::Null | Type::Any)) {
+                parameters.push(format!("{parameter}: {text} = ABSENT"));
+                nullable.push(quoted(name));
             } else {
-                let ty = if ty.ends_with("None") { ty } else { format!("{ty} | None") };
-                parameters.push(format!("{parameter}: {ty} = None"));
-                optional.push(entry);
+                parameters.push(format!("{parameter}: {text} | None = None"));
             }
         }
         if !optional.is_empty() {
-            given.push(format!("**_given({{{}}})", optional.join(", ")));
+            let nullable = if nullable.is_empty() {
+                String::new()
+            } else {
+                format!(", [{}]", nullable.join(", "))
+            };
+            entries.push(format!("**_given({{{}}}{nullable})", optional.join(", ")));
         }
-        if fields.is_empty() {
-            parameters.clear();
+        if let Some(others) = others {
+            let text = self.inline(others, &format!("{}Extra", operation.to_upper_camel_case()));
+            let parameter = names.add("extra".to_owned());
+            parameters.push(format!("{parameter}: dict[str, {text}] | None = None"));
+            entries.insert(0, format!("**({parameter} or {{}})"));
         }
-        (parameters, format!("{{{}}}", given.join(", ")))
+        if !parameters.is_empty() {
+            parameters.insert(0, "*".to_owned());
+        }
+        Some((parameters, format!("{{{}}}", entries.join(", "))))
     }
 }
 
-fn comment(description: Option<&str>) -> String {
-    let lines = description.into_iter().flat_map(str::lines);
-    lines.map(|line| format!("# {line}").trim_end().to_owned() + "\n").collect()
+/// Returns a string literal that needs no escapes within an annotation in double quotes.
+fn single_quoted(text: &str) -> String {
+    let escaped = text.chars().map(|char| match char {
+        ' '..='~' if !matches!(char, '\'' | '"' | '\\') => char.to_string(),
+        _ if char.is_alphanumeric() => char.to_string(),
+        _ => format!("\\U{:08x}", u32::from(char)),
+    });
+    format!("'{}'", escaped.collect::<String>())
+}
+
+fn docstring(text: &str, indentation: &str) -> String {
+    let text = comment_lines(text).join("\n").replace('\\', "\\\\").replace("\"\"\"", "'''");
+    let end = if text.ends_with('"') { " " } else { "" };
+    format!("{indentation}\"\"\"{text}{end}\"\"\"\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A new name here would rename a type that programs use. Begin it with `_` instead.
+    #[test]
+    fn runtime_takes_no_further_names_from_modules() {
+        let names = runtime_names().0.into_iter().filter(|it| it.starts_with(char::is_uppercase));
+        assert_eq!(
+            names.collect::<Vec<_>>().join(" "),
+            "ABSENT ADVICE Any Exception False Generic Literal None NotRequired OSError Quorate \
+             QuorateError SILENCE_MAX Self True TypeAlias TypeVar TypedDict ValueError"
+        );
+    }
 }

@@ -1,14 +1,19 @@
 //! Clients in TypeScript.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use heck::{ToLowerCamelCase as _, ToUpperCamelCase as _};
 
-use super::{has_required, unreserved};
-use crate::{Field, Operation, Schema, Type, Variant};
+use super::merge::Merged;
+use super::names::{Scope, identifier, is_identifier};
+use super::{
+    Language, Precision, comment_lines, has_required, heading, is_wide, quoted, shapes, union,
+};
+use crate::{Field, Operation, Schema, Type, Variant, path_segment};
 
 const RUNTIME: &str = include_str!("runtime.ts");
-/// Names of types that the runtime uses.
+/// Names of types that are exported with `_`.
 const TYPES: &[&str] = &[
     "Array",
     "Error",
@@ -20,186 +25,257 @@ const TYPES: &[&str] = &[
     "AsyncGenerator",
     "AbortController",
     "ReadableStream",
+    "default",
 ];
+/// Words that cannot name a type, besides those in the runtime.
+const WORDS: &str = "any asserts await case catch continue debugger declare delete do enum eval \
+    arguments exports extends implements import in infer instanceof intrinsic keyof namespace never \
+    NonNullable object package public require static switch symbol unique var with";
 /// Names of members that every client has.
-const MEMBERS: &[&str] = &[
-    "constructor",
-    "query",
-    "session",
-    "requests",
-    "stream",
-    "call",
-    "ask",
-    "send",
-    "open",
-    "acknowledge",
-    "exchange",
-    "headers",
-    "node",
-    "urls",
-];
+const MEMBERS: &[&str] = &["constructor", "query", "session", "requests", "stream", "call", "ask"];
+/// Methods with these names also have the name with `_`, under which they were released.
+const ALIASED: &[&str] = &["send", "open", "acknowledge", "exchange", "headers", "node", "urls"];
 
-pub(super) fn client(schema: &Schema) -> String {
-    let Schema { name, version, .. } = schema;
-    let mut file = format!(
-        "// Client of {name} {version}, written by `quorate generate ts`. Do not edit.\n\n{RUNTIME}\n"
-    );
+pub(super) fn client(schema: &Schema, precision: Precision) -> String {
+    // A name that the runtime needs is exported under an alias.
+    let mut locals = Scope::of_code(RUNTIME, &[("/*", "*/"), ("//", "\n")]);
+    WORDS.split(' ').for_each(|word| locals.insert(word));
+    let mut exported = Scope::default();
+    let mut aliases = String::new();
+    let mut declare = |name: &str, kind: &str| {
+        let public = exported.add(identifier(name, TYPES));
+        let local = locals.add(public.clone());
+        if local == public {
+            return (local, "export ");
+        }
+        let _ = writeln!(aliases, "export {kind}{{ {local} as {public} }};");
+        (local, "")
+    };
+    let names = schema.types.keys().map(|name| (name.as_str(), declare(name, "type "))).collect();
+    let class = identifier(&schema.name.to_upper_camel_case(), TYPES);
+    let class = if schema.types.contains_key(&class) { class + "Client" } else { class };
+    let (class, export_class) = declare(&class, "");
+    let types = Types { schema, precision, names };
+
+    let mut members = Scope::default();
+    let methods = types.commands(&mut members) + &types.queries();
+    let entries = shapes::entries(schema, Language::TypeScript);
+    let entries: String = entries.iter().map(|entry| format!("  {entry},\n")).collect();
+    let runtime = RUNTIME
+        .replace("closeSession", &members.add("closeSession".to_owned()))
+        .replace("EXACT: boolean = false", &format!("EXACT: boolean = {}", types.is_exact()))
+        .replace("JsonShape> = {};", &format!("JsonShape> = {{\n{entries}}};"));
+    let mut file = format!("// {}\n\n{runtime}\n", heading(schema, "ts", precision));
     for (name, definition) in &schema.types {
         let comment = comment(definition.description.as_deref(), "");
-        let ty = top_level(&definition.ty);
-        let _ = write!(file, "{comment}export type {} ={ty};\n\n", type_name(name));
+        let (name, export) = &types.names[name.as_str()];
+        let _ =
+            write!(file, "{comment}{export}type {name} ={};\n\n", types.top_level(&definition.ty));
     }
-    let class = unreserved(name.to_upper_camel_case(), TYPES);
-    let class = if schema.types.contains_key(&class) { class + "Client" } else { class };
-    let (command, request) = (inline(&schema.command), inline(&schema.request));
-    let _ = writeln!(file, "export class {class} extends Quorate<{command}, {request}> {{");
-    let commands = schema.commands();
-    for operation in &commands {
-        let (returns, result) = schema.returned(operation, &schema.response);
-        let name = unreserved(operation.name.to_lower_camel_case(), MEMBERS);
-        let comment = comment(operation.variant.description.as_deref(), "  ");
-        let (parameters, argument) = parameters(schema, operation);
-        let result = result_type(result);
-        let _ = write!(
-            file,
-            "{comment}  {name}({parameters}options?: Options): Promise<{result}> {{\n    \
-             return this.call({:?}, {argument}, {}, options);\n  }}\n\n",
-            format!("/{}", operation.name),
-            returns.map_or_else(|| "undefined".to_owned(), |name| format!("{name:?}")),
-        );
-    }
-    if commands.is_empty() {
-        let result = result_type(&schema.response);
-        let _ = write!(
-            file,
-            "  /** Runs a command. */\n  run(command: {command}, options?: Options): Promise<{result}> {{\n    \
-             return this.call(\"\", command, undefined, options);\n  }}\n\n",
-        );
-    }
-    queries(schema, &mut file);
-    file + "}\n"
+    let (command, request) = (types.inline(&schema.command), types.inline(&schema.request));
+    let _ = write!(
+        file,
+        "{export_class}class {class} extends Quorate<{command}, {request}> {{\n{methods}}}\n{aliases}"
+    );
+    file
 }
 
-fn queries(schema: &Schema, file: &mut String) {
-    let queries = schema.queries();
-    if queries.is_empty() {
-        let result = result_type(&schema.answer);
-        let (parameter, argument) = match schema.resolve(&schema.query) {
-            Type::Null => (String::new(), "null"),
-            _ => (format!("query: {}, ", inline(&schema.query)), "query"),
+struct Types<'a> {
+    schema: &'a Schema,
+    precision: Precision,
+    /// The name of each type within the file, and `export ` unless it has an alias.
+    names: BTreeMap<&'a str, (String, &'static str)>,
+}
+
+impl Types<'_> {
+    fn is_exact(&self) -> bool {
+        self.precision == Precision::Exact
+    }
+
+    fn commands(&self, members: &mut Scope) -> String {
+        let schema = self.schema;
+        let commands = schema.commands();
+        let mut text = String::new();
+        for operation in &commands {
+            let (returns, result) = schema.returned(operation, &schema.response);
+            let (parameters, arguments) = self.parameters(operation, returns);
+            let result = self.result(result);
+            let mut method = |name: &str, description: Option<&str>| {
+                let _ = write!(
+                    text,
+                    "{}  {name}({parameters}): Promise<{result}> {{\n    \
+                     return this.call({arguments});\n  }}\n\n",
+                    comment(description, "  "),
+                );
+            };
+            let name = members.add(identifier(&operation.name.to_lower_camel_case(), MEMBERS));
+            method(&name, operation.variant.description.as_deref());
+            if ALIASED.contains(&name.as_str()) {
+                method(&members.add(name.clone()), Some(&format!("@deprecated Use `{name}`.")));
+            }
+        }
+        if commands.is_empty() {
+            let (command, result) = (self.inline(&schema.command), self.result(&schema.response));
+            let _ = write!(
+                text,
+                "  /** Runs a command. */\n  run(command: {command}, options?: Options): Promise<{result}> {{\n    \
+                 return this.call(\"\", command, undefined, options);\n  }}\n\n",
+            );
+        }
+        text
+    }
+
+    fn queries(&self) -> String {
+        let schema = self.schema;
+        let queries = schema.queries();
+        if queries.is_empty() {
+            let result = self.result(&schema.answer);
+            let (parameter, argument) = match schema.resolve(&schema.query) {
+                Type::Null => (String::new(), "null"),
+                _ => (format!("query: {}, ", self.inline(&schema.query)), "query"),
+            };
+            return format!(
+                "  /** Answers a query. */\n  query({parameter}options?: Options): Promise<{result}> {{\n    \
+                 return this.ask(\"\", {argument}, undefined, options);\n  }}\n",
+            );
+        }
+        let mut members = Scope::default();
+        let mut text = "  readonly query = {\n".to_owned();
+        for operation in &queries {
+            let (returns, result) = schema.returned(operation, &schema.answer);
+            let name = members.add(identifier(&operation.name.to_lower_camel_case(), &[]));
+            let comment = comment(operation.variant.description.as_deref(), "    ");
+            let (parameters, arguments) = self.parameters(operation, returns);
+            let result = self.result(result);
+            let _ = write!(
+                text,
+                "{comment}    {name}: ({parameters}): Promise<{result}> =>\n      \
+                 this.ask({arguments}),\n",
+            );
+        }
+        text + "  };\n"
+    }
+
+    /// Returns the parameters of a method, and the arguments for `call` or `ask`.
+    fn parameters(&self, operation: &Operation<'_>, returns: Option<&str>) -> (String, String) {
+        let (parameter, content) = match operation.argument {
+            None => (String::new(), "undefined"),
+            Some(argument) => {
+                let ty = self.inline(argument);
+                let is_optional =
+                    |form: &Merged| matches!(&form.ty, Type::Object(it) if !has_required(it));
+                match self.schema.fields(argument) {
+                    Some(fields) if has_required(fields) => (format!("args: {ty}, "), "args"),
+                    Some(_)
+                        if self.is_exact()
+                            && !self.schema.merge(argument).iter().any(is_optional) =>
+                    {
+                        (format!("args: {ty}, "), "args")
+                    }
+                    Some(_) => (format!("args: {ty} = {{}}, "), "args"),
+                    None => (format!("value: {ty}, "), "value"),
+                }
+            }
         };
-        let _ = write!(
-            file,
-            "  /** Answers a query. */\n  query({parameter}options?: Options): Promise<{result}> {{\n    \
-             return this.ask(\"\", {argument}, undefined, options);\n  }}\n",
-        );
-        return;
+        let returns = returns.map_or_else(|| "undefined".to_owned(), quoted);
+        let path = path_segment(operation.name);
+        (parameter + "options?: Options", format!("\"/{path}\", {content}, {returns}, options"))
     }
-    *file += "  readonly query = {\n";
-    for operation in &queries {
-        let (returns, result) = schema.returned(operation, &schema.answer);
-        let name = operation.name.to_lower_camel_case();
-        let comment = comment(operation.variant.description.as_deref(), "    ");
-        let (parameters, argument) = parameters(schema, operation);
-        let result = result_type(result);
-        let _ = write!(
-            file,
-            "{comment}    {name}: ({parameters}options?: Options): Promise<{result}> =>\n      \
-             this.ask({:?}, {argument}, {}, options),\n",
-            format!("/{}", operation.name),
-            returns.map_or_else(|| "undefined".to_owned(), |name| format!("{name:?}")),
-        );
-    }
-    *file += "  };\n";
-}
 
-/// Returns the parameters of a method before its options, and the content of the request.
-fn parameters(schema: &Schema, operation: &Operation<'_>) -> (String, &'static str) {
-    let Some(argument) = operation.argument else {
-        return (String::new(), "undefined");
-    };
-    let ty = inline(argument);
-    match schema.fields(argument) {
-        Some(fields) if has_required(fields) => (format!("args: {ty}, "), "args"),
-        Some(_) => (format!("args: {ty} = {{}}, "), "args"),
-        None => (format!("value: {ty}, "), "value"),
-    }
-}
-
-fn result_type(ty: &Type) -> String {
-    match ty {
-        Type::Null => "void".to_owned(),
-        other => inline(other),
-    }
-}
-
-/// Writes a type over several lines, with comments. It begins with a space or a line break.
-fn top_level(ty: &Type) -> String {
-    match ty {
-        Type::Object(fields) if !fields.is_empty() => {
-            let fields = fields.iter().map(|field| {
-                format!("{}  {};\n", comment(field.description.as_deref(), "  "), property(field))
-            });
-            format!(" {{\n{}}}", fields.collect::<String>())
-        }
-        Type::OneOf(variants) => {
-            let variants = variants.iter().map(|Variant { ty, description, .. }| {
-                format!("\n{}  | {}", comment(description.as_deref(), "  "), inline(ty))
-            });
-            variants.collect()
-        }
-        other => format!(" {}", inline(other)),
-    }
-}
-
-fn inline(ty: &Type) -> String {
-    match ty {
-        Type::Any => "unknown".to_owned(),
-        Type::Null => "null".to_owned(),
-        Type::Boolean => "boolean".to_owned(),
-        Type::Integer { .. } | Type::Number => "number".to_owned(),
-        Type::Text => "string".to_owned(),
-        Type::Constant(text) => format!("{text:?}"),
-        Type::List(item) => format!("Array<{}>", inline(item)),
-        Type::Tuple(items) => {
-            let items: Vec<String> = items.iter().map(inline).collect();
-            format!("[{}]", items.join(", "))
-        }
-        Type::Map(value) => format!("Record<string, {}>", inline(value)),
-        Type::Object(fields) if fields.is_empty() => "Record<string, never>".to_owned(),
-        Type::Object(fields) => {
-            let fields: Vec<String> = fields.iter().map(property).collect();
-            format!("{{ {} }}", fields.join("; "))
-        }
-        Type::Named(name) => type_name(name),
-        Type::OneOf(variants) => {
-            let variants: Vec<String> = variants.iter().map(|it| inline(&it.ty)).collect();
-            variants.join(" | ")
+    fn result(&self, ty: &Type) -> String {
+        match ty {
+            Type::Null => "void".to_owned(),
+            other => self.inline(other),
         }
     }
-}
 
-fn property(field: &Field) -> String {
-    let is_identifier = |char: char| char.is_ascii_alphanumeric() || char == '_';
-    let Field { name, ty, is_required, .. } = field;
-    let name = if name.chars().all(is_identifier) { name.clone() } else { format!("{name:?}") };
-    format!("{name}{}: {}", if *is_required { "" } else { "?" }, inline(ty))
-}
+    /// Writes a type over several lines, with comments. It begins with a space or a line break.
+    fn top_level(&self, ty: &Type) -> String {
+        match ty {
+            Type::Object(fields) if !fields.is_empty() => {
+                let fields = fields.iter().map(|field| {
+                    let comment = comment(field.description.as_deref(), "  ");
+                    format!("{comment}  {};\n", self.property(field))
+                });
+                format!(" {{\n{}}}", fields.collect::<String>())
+            }
+            Type::OneOf(variants) if !variants.is_empty() => {
+                let variants = variants.iter().map(|Variant { ty, description, .. }| {
+                    format!("\n{}  | {}", comment(description.as_deref(), "  "), self.inline(ty))
+                });
+                variants.collect()
+            }
+            other => format!(" {}", self.inline(other)),
+        }
+    }
 
-fn type_name(name: &str) -> String {
-    unreserved(name.to_owned(), TYPES)
+    fn inline(&self, ty: &Type) -> String {
+        match ty {
+            Type::Any => "unknown".to_owned(),
+            Type::Null => "null".to_owned(),
+            Type::Boolean => "boolean".to_owned(),
+            Type::Integer { .. } if self.is_exact() && is_wide(ty) => "bigint".to_owned(),
+            Type::Integer { min, max } if self.is_exact() && min == max => min.to_string(),
+            Type::Integer { .. } | Type::Number => "number".to_owned(),
+            Type::Text => "string".to_owned(),
+            Type::Constant(text) => quoted(text),
+            Type::List(item) => format!("Array<{}>", self.inline(item)),
+            Type::Tuple(items) => {
+                let items: Vec<String> = items.iter().map(|item| self.inline(item)).collect();
+                format!("[{}]", items.join(", "))
+            }
+            Type::Map(value) => self.object(&[], Some(value)),
+            Type::Object(fields) => self.object(fields, None),
+            Type::Named(name) => self.names[name.as_str()].0.clone(),
+            Type::OneOf(variants) => union(variants.iter().map(|it| self.inline(&it.ty)), "never"),
+            Type::All(_) => {
+                let forms = self.schema.merge(ty).into_iter().map(|form| match &form.ty {
+                    Type::Object(fields) => self.object(fields, form.others.as_ref()),
+                    other => self.inline(other),
+                });
+                let outline = (!self.is_exact()).then(|| match ty.outline() {
+                    // This allows the same as `unknown`, but editors still suggest the fields.
+                    Type::Any => "NonNullable<unknown> | null | undefined".to_owned(),
+                    other => self.inline(other),
+                });
+                union(forms.chain(outline), "never")
+            }
+        }
+    }
+
+    /// `others` is the type of the keys that are not among the fields.
+    fn object(&self, fields: &[Field], others: Option<&Type>) -> String {
+        let mut members: Vec<String> = fields.iter().map(|field| self.property(field)).collect();
+        if let Some(others) = others {
+            // An index signature must allow the fields too. Unlike `Record`, it can be recursive.
+            let types =
+                fields.iter().map(|field| &field.ty).chain([others]).map(|it| self.inline(it));
+            let absent = fields.iter().any(|it| !it.is_required).then(|| "undefined".to_owned());
+            members.push(format!("[key: string]: {}", union(types.chain(absent), "never")));
+        }
+        if members.is_empty() {
+            return "Record<string, never>".to_owned();
+        }
+        format!("{{ {} }}", members.join("; "))
+    }
+
+    fn property(&self, Field { name, ty, is_required, .. }: &Field) -> String {
+        let name = if is_identifier(name) && name.is_ascii() { name.clone() } else { quoted(name) };
+        format!("{name}{}: {}", if *is_required { "" } else { "?" }, self.inline(ty))
+    }
 }
 
 /// Returns a documentation comment, or nothing.
 fn comment(description: Option<&str>, indentation: &str) -> String {
-    let Some(description) = description else {
-        return String::new();
-    };
-    let text = description.replace("*/", "* /");
-    if !text.contains('\n') {
-        return format!("{indentation}/** {text} */\n");
+    // The compiler obeys `@ts-expect-error` in comments.
+    let text = description.unwrap_or_default().replace("*/", "* /").replace("@ts-", "ts-");
+    match &comment_lines(&text)[..] {
+        [] => String::new(),
+        [line] => format!("{indentation}/** {line} */\n"),
+        lines => {
+            let line = |line| format!("{indentation} * {line}").trim_end().to_owned() + "\n";
+            let lines: String = lines.iter().map(line).collect();
+            format!("{indentation}/**\n{lines}{indentation} */\n")
+        }
     }
-    let lines =
-        text.lines().map(|line| format!("{indentation} * {line}").trim_end().to_owned() + "\n");
-    format!("{indentation}/**\n{}{indentation} */\n", lines.collect::<String>())
 }

@@ -1,13 +1,19 @@
-//! Runs clients that `quorate generate` writes, while nodes are killed.
+//! Runs clients that `quorate generate` writes.
 
-use std::fs;
-use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+mod connections;
+mod nginx;
+mod project;
+mod random;
+mod values;
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, Stdio};
 use std::sync::mpsc;
 
 use quorate_tests::{Cluster, DEADLINE, Settings};
 
-use super::environment::Environment;
+use self::nginx::Nginx;
+use self::project::Project;
 use crate::http::call;
 
 /// The same program in TypeScript and Python, each with a generated client.
@@ -15,6 +21,7 @@ struct Programs {
     processes: Vec<Child>,
     /// Lines that the programs print, with the number of the program.
     lines: mpsc::Receiver<(usize, String)>,
+    _project: Project,
 }
 
 impl Drop for Programs {
@@ -31,32 +38,12 @@ impl Programs {
     const COUNT: usize = 2;
 
     /// Returns `None` if TypeScript or Python cannot be installed.
-    fn start(cluster: &Cluster, typescript: &str, python: &str) -> Option<Self> {
-        let node = Environment::install(Environment::typescript, "generated clients")?;
-        let python_3 = Environment::install(Environment::mypy, "generated clients")?;
-        let folder = cluster.folder().join("programs");
-        fs::create_dir(&folder).unwrap();
-        for (language, program) in [("ts", typescript), ("py", python)] {
-            let client = folder.join(format!("client.{language}")).display().to_string();
-            let generated = cluster.quorate(&["generate", language, "--out", &client]).unwrap();
-            assert!(generated.status.success(), "{generated:?}");
-            fs::write(folder.join(format!("main.{language}")), program).unwrap();
-        }
-        let mut compiler = node.command();
-        compiler
-            .arg(node.file("node_modules/typescript/lib/tsc.js"))
-            .args(["--strict", "--target", "es2022", "--lib", "es2022,dom", "--module", "commonjs"])
-            .arg("main.ts")
-            .current_dir(&folder);
-        let compiled = compiler.output().unwrap();
-        assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stdout));
-
-        let ids = cluster.ids();
-        let urls: Vec<_> =
-            ids.iter().map(|id| format!("http://{}", cluster.http_address(*id))).collect();
+    fn start(cluster: &Cluster, urls: &[String], typescript: &str, python: &str) -> Option<Self> {
+        let project = Project::with_programs(cluster, typescript, python)?;
         let (sender, lines) = mpsc::channel();
-        let start = |(number, (mut interpreter, file)): (usize, (Command, &str))| {
-            let program = interpreter.arg(folder.join(file)).args(&urls).stdout(Stdio::piped());
+        let start = |(number, file)| {
+            let mut program = project.command(file);
+            let program = program.args(urls).stdin(Stdio::piped()).stdout(Stdio::piped());
             let mut process = program.spawn().unwrap();
             let (output, sender) = (process.stdout.take().unwrap(), sender.clone());
             std::thread::spawn(move || {
@@ -67,8 +54,15 @@ impl Programs {
             });
             process
         };
-        let programs = [(node.command(), "main.js"), (python_3.command(), "main.py")];
-        Some(Self { processes: programs.into_iter().enumerate().map(start).collect(), lines })
+        let processes = ["main.js", "main.py"].into_iter().enumerate().map(start).collect();
+        Some(Self { processes, lines, _project: project })
+    }
+
+    /// Writes to the input of each program.
+    fn write(&mut self, input: &[u8]) {
+        for process in &mut self.processes {
+            process.stdin.as_mut().unwrap().write_all(input).unwrap();
+        }
     }
 
     /// Waits for the next line of any program.
@@ -83,12 +77,63 @@ async fn start(module: &str) -> Cluster {
     Cluster::start_with(settings).await.unwrap()
 }
 
+fn urls(cluster: &Cluster) -> Vec<String> {
+    cluster.ids().iter().map(|id| format!("http://{}", cluster.http_address(*id))).collect()
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_leaders_die() {
+    const STEPS: usize = 10;
+    const COMMANDS: usize = 1000 / STEPS;
+    let settings = Settings { module: "counter".to_owned(), http: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let Some(nginx) = Nginx::start(&cluster).await else { return };
+    let (typescript, python) =
+        (include_str!("generated/count.ts"), include_str!("generated/count.py"));
+    let Some(mut programs) = Programs::start(&cluster, &[nginx.url()], typescript, python) else {
+        return;
+    };
+    let ids = cluster.ids();
+    let mut totals: Vec<usize> = Vec::new();
+    let mut node = ids[0];
+    for step in 0..STEPS {
+        let (is_start, in_turn) = (step % 2 == 1, ids.get(step / 2));
+        if !is_start {
+            let leader = cluster.wait_for_leader().await.unwrap();
+            node = in_turn.copied().unwrap_or(leader);
+        }
+        programs.write(&[b'+'; COMMANDS / Programs::COUNT]);
+        // The step happens once both programs are counting.
+        let mut is_counting = [false; Programs::COUNT];
+        while is_counting.contains(&false) {
+            let (program, line) = programs.line();
+            is_counting[program] = true;
+            totals.push(line.parse().unwrap());
+        }
+        if is_start {
+            cluster.restart_node(node).unwrap();
+            cluster.wait_until_ready(node).await.unwrap();
+        } else if in_turn.is_some() {
+            assert!(cluster.stop_node(node).await.unwrap().success());
+        } else {
+            cluster.kill_node(node).unwrap();
+        }
+        while totals.len() < (step + 1) * COMMANDS {
+            totals.push(programs.line().1.parse().unwrap());
+        }
+    }
+    // Each command took effect once, and its caller got the response.
+    totals.sort_unstable();
+    assert!(totals.iter().copied().eq(1..=1000), "{totals:?}");
+    assert_eq!(call(&cluster, 0, "/v1/query", "unused", "").await, "1000");
+}
+
 #[tokio::test]
 #[ignore = "soak"]
 async fn generated_clients_count_to_500_while_leaders_are_killed() {
     const TYPESCRIPT: &str = r#"
 import { Counter } from "./client";
-declare const process: { argv: string[] };
 
 async function main(): Promise<void> {
   const counter = new Counter(process.argv.slice(2));
@@ -105,7 +150,9 @@ for _ in range(250):
     print(counter.add(1), flush=True)
 "#;
     let mut cluster = start("counter").await;
-    let Some(programs) = Programs::start(&cluster, TYPESCRIPT, PYTHON) else { return };
+    let Some(programs) = Programs::start(&cluster, &urls(&cluster), TYPESCRIPT, PYTHON) else {
+        return;
+    };
     let mut totals: Vec<usize> = Vec::new();
     while totals.len() < 500 {
         totals.push(programs.line().1.parse().unwrap());
@@ -124,18 +171,6 @@ for _ in range(250):
 #[tokio::test]
 #[ignore = "soak"]
 async fn streams_of_generated_clients_deliver_each_change_once_while_nodes_are_killed() {
-    const TYPESCRIPT: &str = r#"
-import { Kv } from "./client";
-declare const process: { argv: string[] };
-
-async function main(): Promise<void> {
-  const kv = new Kv(process.argv.slice(2));
-  for await (const change of kv.stream({ watch: { key: "a" } })) {
-    if ("value" in change) console.log(change.value.value);
-  }
-}
-main();
-"#;
     const PYTHON: &str = r#"
 import sys
 from client import Kv
@@ -145,9 +180,46 @@ for change in kv.stream({"watch": {"key": "a"}}):
     if "value" in change:
         print(change["value"]["value"], flush=True)
 "#;
-    let mut cluster = start("kv").await;
+    let cluster = start("kv").await;
+    let urls = urls(&cluster);
+    watch(cluster, &urls, PYTHON).await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn streams_through_nginx_deliver_each_change_once_while_nodes_are_killed() {
+    const PYTHON: &str = r#"
+import asyncio
+import sys
+from client import AsyncKv
+
+async def main() -> None:
+    async for change in AsyncKv(*sys.argv[1:]).stream({"watch": {"key": "a"}}):
+        if "value" in change:
+            print(change["value"]["value"], flush=True)
+
+asyncio.run(main())
+"#;
+    let cluster = start("kv").await;
+    let Some(nginx) = Nginx::start(&cluster).await else { return };
+    watch(cluster, &[nginx.url()], PYTHON).await;
+}
+
+/// Changes a key and kills nodes, while programs watch the key.
+async fn watch(mut cluster: Cluster, urls: &[String], python: &str) {
+    const TYPESCRIPT: &str = r#"
+import { Kv } from "./client";
+
+async function main(): Promise<void> {
+  const kv = new Kv(process.argv.slice(2));
+  for await (const change of kv.stream({ watch: { key: "a" } })) {
+    if ("value" in change) console.log(change.value.value);
+  }
+}
+main();
+"#;
     set(&cluster, 0).await;
-    let Some(programs) = Programs::start(&cluster, TYPESCRIPT, PYTHON) else { return };
+    let Some(programs) = Programs::start(&cluster, urls, TYPESCRIPT, python) else { return };
     // A watch begins with the present value.
     let mut next = [0; Programs::COUNT];
     for value in 0..=60 {

@@ -1,0 +1,102 @@
+//! TLS, closing of sessions, failures, and the connections of a browser.
+
+use std::fs;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::process::Command;
+
+use quorate_tests::{Cluster, Settings};
+
+use super::super::environment::Environment;
+use super::project::{Project, SOURCES, prebuilt, succeed};
+use super::urls;
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn generated_clients_use_the_tls_of_a_node_and_close_their_sessions() {
+    let Some(project) = Project::new() else { return };
+    let settings = Settings { nodes: 1, secure: true, http: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let (node, keys) = (cluster.ids()[0], cluster.keys().display().to_string());
+    // A new certificate still has the address.
+    project.quorate(&["identity", "renew", &keys]);
+    // At a loopback address, a node uses no TLS.
+    let address = cluster.http_address(node);
+    let file = cluster.folder().join(format!("node-{node}.toml"));
+    let any = format!("0.0.0.0:{}", address.port());
+    fs::write(&file, fs::read_to_string(&file).unwrap().replace(&address.to_string(), &any))
+        .unwrap();
+    cluster.stop_node(node).await.unwrap();
+    cluster.restart_node(node).unwrap();
+    cluster.wait_until_ready(node).await.unwrap();
+
+    project.generate("client", &prebuilt("kv"), &[]);
+    project.copy(&["sessions.ts", "sessions.py"]);
+    let token = fs::read_to_string(format!("{keys}/billing/token")).unwrap();
+    project.check_and_run(
+        "sessions",
+        &[format!("https://{address}"), token, format!("{keys}/ca.crt")],
+    );
+    let metrics = cluster.metrics(node).await.unwrap();
+    assert_eq!(metrics.get("quorate_sessions_closed_total{reason=\"closed-by-client\"}"), 5 + 8);
+    assert_eq!(cluster.sessions().await.unwrap(), 0);
+}
+
+/// Starts a server that gives the same response to all requests. Returns its URL.
+fn serve(status: u16, body: &'static str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let head = format!("HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {}", body.len());
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let response = format!("{head}\r\n\r\n{body}");
+            // Fails if the client has given up.
+            std::thread::spawn(move || {
+                let mut reader = BufReader::new(&stream);
+                (&mut reader).lines().map_while(Result::ok).find(String::is_empty);
+                (&stream).write_all(response.as_bytes())?;
+                io::copy(&mut reader, &mut io::sink())
+            });
+        }
+    });
+    url
+}
+
+#[test]
+#[ignore = "soak"]
+fn generated_clients_say_not_applied_only_if_it_is_certain() {
+    let Some(project) = Project::new() else { return };
+    let url = |listener: &TcpListener| format!("http://{}", listener.local_addr().unwrap());
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    // The end of a connection keeps its port from other servers, and refuses connections.
+    let closed = std::net::TcpStream::connect(silent.local_addr().unwrap()).unwrap();
+    let urls = [
+        format!("http://{}", closed.local_addr().unwrap()),
+        serve(504, r#"{"message":"timeout","applied":"no"}"#),
+        serve(
+            503,
+            r#"{"type":"urn:quorate:unavailable","applied":"unknown","attempt":"not-applied"}"#,
+        ),
+        serve(400, r#"{"type":"urn:quorate:invalid-payload","applied":"no"}"#),
+        url(&silent),
+    ];
+    project.generate("client", &prebuilt("counter"), &[]);
+    project.copy(&["failures.ts", "failures.py"]);
+    project.check_and_run("failures", &urls);
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn page_with_too_many_streams_fails_at_once_and_goes_on() {
+    let Some(browser) = Environment::install(Environment::browser, "streams of a page") else {
+        return;
+    };
+    let Some(project) = Project::new() else { return };
+    let settings = Settings { nodes: 1, http: true, ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    project.generate("client", &prebuilt("kv"), &[]);
+    project.compile("client.ts");
+    let chromium = succeed(Command::new("sh").args(["-c", "command -v chromium"]));
+    let arguments = [&format!("{SOURCES}/page.js"), &urls(&cluster)[0], chromium.trim()];
+    succeed(browser.command().args(arguments).current_dir(project.path("")));
+}

@@ -1,0 +1,32 @@
+// Helpers for the programs of random modules.
+
+import { deepStrictEqual } from "node:assert";
+
+export const same: (actual: unknown, expected: unknown) => void = deepStrictEqual;
+
+type ClientOf<File> = Extract<File[keyof File], new (url: string) => { echo0: unknown }>;
+
+/** Returns a client of the class that a file exports, whatever its name. */
+export function connect<File extends object>(file: File): InstanceType<ClientOf<File>> {
+  const Client = Object.values(file).find((it) => "echo0" in it.prototype);
+  return new Client(process.argv[2]);
+}
+
+/** Calls the methods of these commands and queries, whose names the generator has chosen. */
+export async function callUnnamed(
+  client: { query: object },
+  commands: [string, string[]][],
+): Promise<void> {
+  const prototype = Object.getPrototypeOf(client);
+  for (const methods of [prototype, client.query]) {
+    for (const [name, fields] of commands) {
+      const path = encodeURIComponent(name).replace("'", "%27");
+      const functions = Object.getOwnPropertyNames(methods)
+        .filter((key) => key !== "constructor" || methods !== prototype)
+        .map((key) => methods[key]);
+      const method = functions.find((it) => String(it).includes(`"/${path}"`));
+      const content = Object.fromEntries(fields.map((field, at) => [field, at]));
+      same(await method.call(client, content), content);
+    }
+  }
+}

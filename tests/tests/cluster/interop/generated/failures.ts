@@ -1,0 +1,32 @@
+// Checks `applied` after failures. The arguments are the URLs of servers that fail in one way each.
+
+import { deepStrictEqual as same } from "node:assert";
+import { Counter, type Options } from "./client";
+
+const [closed = "", proxy = "", busy = "", refusing = "", silent = ""] = process.argv.slice(2);
+
+function failure(urls: string[], options: Options = {}, amount = 1): Promise<unknown> {
+  const call = new Counter(urls).add(amount, { timeout: 1000, ...options });
+  return call.catch(({ type, applied }) => `${type} ${applied}`);
+}
+
+async function main(): Promise<void> {
+  const patient = { timeout: 60_000 };
+  const cases: [Promise<unknown>, string][] = [
+    [failure([closed, refusing], patient), "invalid-payload no"],
+    [failure([closed], { key: "used-before" }), "timeout unknown"],
+    [failure([proxy]), "timeout unknown"],
+    [failure([busy, refusing], patient), "invalid-payload no"],
+    [failure([proxy, refusing], patient), "invalid-payload unknown"],
+    [failure([refusing], { key: "used-before", ...patient }), "invalid-payload unknown"],
+    [failure([silent], { signal: AbortSignal.timeout(100), ...patient }), "aborted unknown"],
+    [failure([silent], { signal: AbortSignal.abort() }), "aborted no"],
+    [failure([silent], {}, 2 ** 53), "large-number no"],
+    [failure([silent], {}, Number.NaN), "invalid-payload no"],
+  ];
+  same(
+    await Promise.all(cases.map(([actual]) => actual)),
+    cases.map(([, expected]) => expected),
+  );
+}
+main();

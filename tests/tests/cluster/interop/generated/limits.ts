@@ -1,0 +1,17 @@
+// Checks the client of `shop` without `--exact`: a number arrives as it is, or the call fails.
+
+import { rejects, deepStrictEqual as same } from "node:assert";
+import { Shop } from "./shop";
+
+async function main(): Promise<void> {
+  const shop = new Shop(process.argv.slice(2));
+  same([await shop.open({ name: "a" }), await shop.weigh(1e16)], [{ name: "a" }, 1e16]);
+  await rejects(shop.send({ amount: 2 ** 53 }), { type: "large-number", applied: "no" });
+  // A `bigint` is sent with all its digits, and the module returns it.
+  await rejects(shop.sum(18455751272964304953n as unknown as number), {
+    type: "large-number",
+    applied: "yes",
+    message: /18455751272964304953 .* --exact/,
+  });
+}
+main();

@@ -1,0 +1,13 @@
+// The parts of Node.js that the programs use.
+
+declare const process: { argv: string[] };
+
+declare module "node:assert" {
+  export function deepStrictEqual(actual: unknown, expected: unknown): void;
+  export function rejects(promise: Promise<unknown>, expected: object): Promise<void>;
+}
+
+declare module "node:fs" {
+  export function readFileSync(path: string, encoding: "utf8"): string;
+  export function readSync(descriptor: number, buffer: Uint8Array): number;
+}

@@ -1,0 +1,49 @@
+// Opens streams in a page of a node with the module kv. `client.js` is a CommonJS module.
+
+const { deepStrictEqual } = require("node:assert");
+const { readFileSync } = require("node:fs");
+const { chromium } = require("playwright-core");
+
+async function inPage([source, url]) {
+  const exports = {};
+  new Function("exports", source)(exports);
+  const kv = new exports.Kv(url);
+  await kv.set({ key: "a", value: "1" });
+  const open = (stream) =>
+    stream.next().then(
+      () => "open",
+      (error) => error.type,
+    );
+  const streams = Array.from({ length: 8 }, () => kv.stream({ watch: { key: "a" } }));
+  const opened = await Promise.all(streams.map(open));
+  const value = await kv.query.get({ key: "a" });
+  await Promise.all([streams[0].next(), streams[0].return()]);
+
+  // The remedy: many subscriptions in one session.
+  const session = kv.session();
+  const keys = Array.from({ length: 20 }, (_, at) => `key-${at}`);
+  for (const key of keys) await kv.set({ key, value: "1" });
+  const changes = session.requests();
+  const received = Promise.all(keys.map(() => changes.next()));
+  await Promise.all(keys.map((key) => session.watch({ key })));
+  const watched = new Set((await received).map((change) => change.value.value.key));
+  return [opened, value, watched.size];
+}
+
+async function main() {
+  const url = process.argv[2];
+  const browser = await chromium.launch({
+    executablePath: process.argv[3],
+    args: ["--no-sandbox", "--disable-background-networking"],
+  });
+  try {
+    const page = await browser.newPage();
+    await page.goto(`${url}/v1/schema`);
+    const opened = [...Array(5).fill("open"), ...Array(3).fill("too-many-streams")];
+    const result = await page.evaluate(inPage, [readFileSync("client.js", "utf8"), url]);
+    deepStrictEqual(result, [opened, "1", 20]);
+  } finally {
+    await browser.close();
+  }
+}
+main();

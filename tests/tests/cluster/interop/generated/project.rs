@@ -1,0 +1,127 @@
+//! A directory with generated clients, and programs that use them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use quorate_tests::{Cluster, Profile, quorate_binary};
+use tempfile::TempDir;
+
+use super::super::environment::Environment;
+
+pub(super) const SOURCES: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/interop/generated");
+
+pub(super) struct Project {
+    directory: TempDir,
+    quorate: PathBuf,
+    node: Environment,
+    python: Environment,
+}
+
+impl Project {
+    /// Returns `None` if TypeScript or mypy cannot be installed.
+    pub(super) fn new() -> Option<Self> {
+        let project = Self {
+            node: Environment::install(Environment::typescript, "generated clients")?,
+            python: Environment::install(Environment::mypy, "generated clients")?,
+            directory: TempDir::new().unwrap(),
+            quorate: quorate_binary(Profile::current()).unwrap(),
+        };
+        project.copy(&["node.d.ts"]);
+        Some(project)
+    }
+
+    /// Compiles `main.ts` and writes `main.py`. Both import the client of the cluster as `client`.
+    pub(super) fn with_programs(cluster: &Cluster, typescript: &str, python: &str) -> Option<Self> {
+        let project = Self::new()?;
+        for (language, program) in [("ts", typescript), ("py", python)] {
+            let client = succeed(&mut cluster.quorate_command(&["generate", language]));
+            project.write(&format!("client.{language}"), client);
+            project.write(&format!("main.{language}"), program);
+        }
+        project.compile("main.ts");
+        Some(project)
+    }
+
+    pub(super) fn path(&self, file: &str) -> PathBuf {
+        self.directory.path().join(file)
+    }
+
+    pub(super) fn write(&self, file: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.path(file), content).unwrap();
+    }
+
+    /// Copies files from [`SOURCES`].
+    pub(super) fn copy(&self, files: &[&str]) {
+        for file in files.iter().map(Path::new) {
+            let copy = self.directory.path().join(file.file_name().unwrap());
+            fs::copy(Path::new(SOURCES).join(file), copy).unwrap();
+        }
+    }
+
+    pub(super) fn quorate(&self, arguments: &[&str]) {
+        succeed(Command::new(&self.quorate).args(arguments).current_dir(&self.directory));
+    }
+
+    /// Writes `NAME.ts` and `NAME.py`.
+    pub(super) fn generate(&self, name: &str, module: &str, flags: &[&str]) {
+        for language in ["ts", "py"] {
+            let out = format!("{name}.{language}");
+            self.quorate(
+                &[&["generate", language, "--module", module, "--out", &out], flags].concat(),
+            );
+        }
+    }
+
+    /// Checks a program in TypeScript, and writes it as JavaScript.
+    pub(super) fn compile(&self, file: &str) {
+        succeed(
+            self.node
+                .command()
+                .arg(self.node.file("node_modules/typescript/lib/tsc.js"))
+                .args(["--strict", "--skipLibCheck", "--target", "es2022", "--lib", "es2022,dom"])
+                .args(["--module", "commonjs", "node.d.ts", file])
+                .current_dir(&self.directory),
+        );
+    }
+
+    /// Checks `NAME.ts` and `NAME.py`, and runs both.
+    pub(super) fn check_and_run(&self, name: &str, arguments: &[String]) {
+        let python = format!("{name}.py");
+        self.compile(&format!("{name}.ts"));
+        let mypy = ["-m", "mypy", "--strict", &python];
+        succeed(self.python.command().args(mypy).current_dir(&self.directory));
+        succeed(self.command(&format!("{name}.js")).args(arguments));
+        succeed(self.command(&python).args(arguments));
+    }
+
+    /// Returns a command that runs a file in JavaScript or Python.
+    pub(super) fn command(&self, file: &str) -> Command {
+        let mut command = if file.ends_with(".py") { &self.python } else { &self.node }.command();
+        command.arg(self.path(file));
+        command
+    }
+}
+
+impl Drop for Project {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("--- the programs were kept in {}", self.directory.path().display());
+            self.directory.disable_cleanup(true);
+        }
+    }
+}
+
+/// Returns the output.
+pub(super) fn succeed(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {text}{errors}");
+    text
+}
+
+pub(super) fn prebuilt(module: &str) -> String {
+    format!("{}/../modules/prebuilt/{module}.wasm", env!("CARGO_MANIFEST_DIR"))
+}

@@ -1,0 +1,448 @@
+//! Random schemas in the forms that schemars writes, and values of their types.
+
+use rand_chacha::ChaCha8Rng;
+use rand_core::{Rng as _, SeedableRng as _};
+use serde_json::{Map, Value, json};
+
+/// Names of fields, variants and commands, with `|` between them.
+const NAMES: &str = "a|id|a-b|a_b|aB|A B|class|from|None|self|new|default|constructor|toString|\
+    __proto__|__class__|_x|2fa|7|größe|名前|e\u{301}|+|-|a/b|a?b#c|50%|\"|'|\\|a\nb|\u{2028}|${x}|\
+    open|send|call|ask|query|session|stream|requests|close-session|run|extra|value|args|options|\
+    idempotency_key|list|dict|tuple|str|property|cast|typing|builtins|job|length";
+const TYPE_NAMES: &str = "Job|job|Date|Map|Set|Object|Array|Record|Promise|Error|Options|Response|\
+    Request|Command|AbortSignal|ClusterLink|JsonShape|BigInt|Number|JSON|URL|T|string|any|class|\
+    default|list|int|None|Any|Literal|Self|ABSENT|ValueError|TimeoutError|_Link|__Private|Quorate|\
+    Page<Job>|Page_Job_|a/b~c|50%|Größe|2fa|Array_|DateClient|AsyncDate|NonNullable|undefined";
+const MODULE_NAMES: &str = "shop|date|map|object|promise|quorate|any|none|2fa|url|job";
+const TEXTS: &str = "|plain|*/ /*|\"\"\"|ends with \"|\\|\\u0041|a\nb|a\rb|\0|type: x|mypy: x|\
+    @ts-expect-error|\u{2028}|😀|9007199254740993|\": 9007199254740993, \"|${x}`";
+const FLOATS: [f64; 10] =
+    [0.0, -0.0, 5.0, 0.1, -1.5e-7, 1e16, 1.2345678901234567e19, 1e21, f64::MAX, 5e-324];
+/// JavaScript represents all integers up to this one.
+const SAFE_INTEGER_MAX: i128 = (1 << 53) - 1;
+const TYPES: usize = 10;
+
+#[derive(Clone)]
+enum Type {
+    Null,
+    Boolean,
+    Text,
+    Float,
+    Integer {
+        is_signed: bool,
+        bits: u32,
+    },
+    /// An enum with `serde_repr`.
+    Codes,
+    /// `serde_json::Value`.
+    Any,
+    Constant(&'static str),
+    Named(usize),
+    Option(Box<Type>),
+    List(Box<Type>),
+    Tuple(Vec<Type>),
+    Map(Box<Type>),
+    Struct(Vec<Field>),
+    /// The keyword, and the variants.
+    Enum(&'static str, Vec<Type>),
+    /// A struct or the name of one, with flattened enums and perhaps a flattened map.
+    Flattened(Box<Type>, Vec<Type>, Option<Box<Type>>),
+}
+
+/// The name, the type, and whether the field is required.
+type Field = (&'static str, Type, bool);
+
+/// A value, as source code in both languages.
+pub(crate) struct Literal {
+    pub(crate) typescript: String,
+    pub(crate) python: String,
+}
+
+impl Literal {
+    fn new(typescript: impl Into<String>, python: impl Into<String>) -> Self {
+        Self { typescript: typescript.into(), python: python.into() }
+    }
+
+    fn text(text: &str) -> Self {
+        let json = json!(text).to_string().replace('\u{2028}', "\\u2028");
+        Self::new(&json, &json)
+    }
+
+    /// The brackets are those of Python.
+    fn join(items: impl IntoIterator<Item = Self>, [open, close]: [char; 2]) -> Self {
+        let items = items.into_iter().map(|it| (it.typescript + ", ", it.python + ", "));
+        let (typescript, python): (String, String) = items.unzip();
+        let typescript =
+            if open == '{' { format!("{{{typescript}}}") } else { format!("[{typescript}]") };
+        Self::new(typescript, format!("{open}{python}{close}"))
+    }
+
+    fn object(entries: Vec<(&str, Self)>) -> Self {
+        let entry = |(name, value): (&str, Self)| {
+            let key = Self::text(name).python;
+            // Without the brackets, this key would set the prototype.
+            let own = if name == "__proto__" { format!("[{key}]") } else { key.clone() };
+            Self::new(format!("{own}: {}", value.typescript), format!("{key}: {}", value.python))
+        };
+        Self::join(entries.into_iter().map(entry), ['{', '}'])
+    }
+}
+
+/// A module that returns each command as its response.
+///
+/// Its first commands are `echo0`, `echo1` and so on, and take a list of one named type each. The
+/// others have random names, and small integers in fields with random names.
+pub(crate) struct Module {
+    random: ChaCha8Rng,
+    pub(crate) name: &'static str,
+    type_names: Vec<&'static str>,
+    types: Vec<Type>,
+    /// The other commands, each with its fields in the order of their names.
+    pub(crate) commands: Vec<(&'static str, Vec<&'static str>)>,
+}
+
+impl Module {
+    pub(crate) fn new(seed: u64) -> Self {
+        let random = ChaCha8Rng::seed_from_u64(seed);
+        let mut module =
+            Self { random, name: "", type_names: vec![], types: vec![], commands: vec![] };
+        module.name = module.pick(MODULE_NAMES);
+        module.type_names = module.different(TYPE_NAMES, TYPES);
+        for _ in 0..TYPES {
+            let ty = module.definition();
+            module.types.push(ty);
+        }
+        for name in module.different(NAMES, 12) {
+            let mut fields = module.different(NAMES, 4);
+            fields.sort_unstable();
+            module.commands.push((name, fields));
+        }
+        module
+    }
+
+    fn below(&mut self, limit: usize) -> usize {
+        self.random.next_u32() as usize % limit
+    }
+
+    fn pick(&mut self, words: &'static str) -> &'static str {
+        self.different(words, 1)[0]
+    }
+
+    fn different(&mut self, words: &'static str, count: usize) -> Vec<&'static str> {
+        let mut words: Vec<_> = words.split('|').collect();
+        (0..count).map(|_| words.swap_remove(self.below(words.len()))).collect()
+    }
+
+    fn fields(&mut self, names: &[&'static str]) -> Vec<Field> {
+        // TypeScript finds these in every object, so they cannot be left out.
+        let is_inherited = |name| ["constructor", "toString"].contains(name);
+        names.iter().map(|it| (*it, self.ty(2), is_inherited(it) || self.below(3) > 0)).collect()
+    }
+
+    fn definition(&mut self) -> Type {
+        let names = self.different(NAMES, 8);
+        let variant = |name, content| Type::Struct(vec![(name, content, true)]);
+        let tagged = |module: &mut Self, tag, names: &[&'static str]| {
+            let variants = names.iter().map(|name| {
+                let count = module.below(2);
+                let mut fields = module.fields(&[*name][..count]);
+                fields.push((tag, Type::Constant(name), true));
+                Type::Struct(fields)
+            });
+            Type::Enum("oneOf", variants.collect())
+        };
+        let wide = || Type::Integer { is_signed: false, bits: 64 };
+        match self.below(10) {
+            0 | 1 => Type::Struct(self.fields(&names[..4])),
+            2 => {
+                let mut variants = vec![Type::Constant(names[0])];
+                variants.extend(names[1..4].iter().map(|name| variant(*name, self.ty(2))));
+                Type::Enum("oneOf", variants)
+            }
+            3 => tagged(self, "kind", &names[..3]),
+            4 => {
+                let variant = |name: &&'static str| {
+                    Type::Struct(vec![("t", Type::Constant(name), true), ("c", self.ty(2), true)])
+                };
+                Type::Enum("oneOf", names[..3].iter().map(variant).collect())
+            }
+            5 => {
+                let small = (names[0], Type::Boolean, true);
+                let large = Type::Struct(vec![small.clone(), (names[1], wide(), true)]);
+                let pair = Type::Tuple(vec![wide(), Type::Text]);
+                let list = Type::List(Box::new(Type::Float));
+                let small = Type::Struct(vec![small]);
+                Type::Enum("anyOf", vec![wide(), Type::Float, small, large, pair, list, Type::Text])
+            }
+            6 | 7 => {
+                let own = Box::new(Type::Struct(self.fields(&names[..2])));
+                let mut enums =
+                    vec![tagged(self, "kind", &names[2..4]), tagged(self, "sort", &names[4..6])];
+                enums.truncate(self.below(3));
+                let others = (enums.is_empty() || self.below(3) == 0).then(|| Box::new(self.ty(1)));
+                Type::Flattened(own, enums, others)
+            }
+            8 => {
+                // A tag beside the fields of another struct.
+                let structs =
+                    (0..self.types.len()).filter(|at| matches!(self.types[*at], Type::Struct(_)));
+                let tagged = structs.zip(&names).map(|(at, name)| {
+                    let tag = variant("kind", Type::Constant(name));
+                    Type::Flattened(Box::new(Type::Named(at)), vec![tag], None)
+                });
+                let unit = variant("kind", Type::Constant("unit"));
+                Type::Enum("oneOf", tagged.chain([unit]).collect())
+            }
+            _ => self.ty(2),
+        }
+    }
+
+    fn ty(&mut self, depth: usize) -> Type {
+        match self.below(if depth == 0 { 10 } else { 17 }) {
+            0 => Type::Null,
+            1 => Type::Boolean,
+            2 => Type::Text,
+            3 => Type::Float,
+            4 => {
+                if self.below(2) == 0 {
+                    Type::Codes
+                } else {
+                    Type::Any
+                }
+            }
+            8 | 9 if !self.types.is_empty() => Type::Named(self.below(self.types.len())),
+            5..=9 => {
+                let bits = [8, 32, 64, 64, 128][self.below(5)];
+                Type::Integer { is_signed: self.below(2) == 0, bits }
+            }
+            10 | 11 => Type::Option(Box::new(self.ty(depth - 1))),
+            12 => Type::List(Box::new(self.ty(depth - 1))),
+            13 => Type::Tuple((0..=self.below(3)).map(|_| self.ty(depth - 1)).collect()),
+            14 => Type::Map(Box::new(self.ty(depth - 1))),
+            // These may be recursive.
+            15 => Type::List(Box::new(Type::Named(self.below(TYPES)))),
+            _ => Type::Map(Box::new(Type::Named(self.below(TYPES)))),
+        }
+    }
+
+    /// Returns the schema, without name and version.
+    pub(crate) fn schema(&mut self) -> Value {
+        let list = |at| (format!("echo{at}"), Type::List(Box::new(Type::Named(at))));
+        let byte = Type::Integer { is_signed: false, bits: 8 };
+        let others = self.commands.iter().map(|(name, fields)| {
+            let fields = fields.iter().map(|name| (*name, byte.clone(), true));
+            ((*name).to_owned(), Type::Struct(fields.collect()))
+        });
+        let commands: Vec<_> = (0..TYPES).map(list).chain(others).collect();
+        let commands = commands.iter().map(|(name, content)| {
+            json!({
+                "type": "object", "properties": { name: self.json(content) }, "required": [name],
+                "additionalProperties": false, "x-returns": name, "description": self.pick(TEXTS),
+            })
+        });
+        let commands = json!({ "oneOf": commands.collect::<Vec<_>>() });
+        let mut types = Map::from_iter([("Commands".to_owned(), commands)]);
+        for at in 0..TYPES {
+            let mut schema = self.json(&self.types[at]);
+            if schema.is_object() {
+                schema["description"] = self.pick(TEXTS).into();
+            }
+            types.insert(self.type_names[at].to_owned(), schema);
+        }
+        let commands = json!({ "$ref": "#/$defs/Commands" });
+        json!({
+            "command": commands, "response": commands, "query": commands, "answer": commands,
+            "request": self.json(&Type::Named(0)), "$defs": types,
+        })
+    }
+
+    fn json(&self, ty: &Type) -> Value {
+        let all = |types: &[Type]| types.iter().map(|ty| self.json(ty)).collect::<Vec<_>>();
+        match ty {
+            Type::Null => json!({ "type": "null" }),
+            Type::Boolean => json!({ "type": "boolean" }),
+            Type::Text => json!({ "type": "string" }),
+            Type::Float => json!({ "type": "number", "format": "double" }),
+            Type::Integer { is_signed, bits } => {
+                let sign = if *is_signed { "" } else { "u" };
+                json!({ "type": "integer", "format": format!("{sign}int{bits}") })
+            }
+            Type::Codes => json!({ "type": "integer", "enum": [-1, 4] }),
+            Type::Any => json!(true),
+            Type::Constant(text) => json!({ "type": "string", "const": text }),
+            Type::Named(at) => {
+                let pointer = self.type_names[*at].replace('~', "~0").replace('/', "~1");
+                let encode = |byte: u8| {
+                    if byte.is_ascii_alphanumeric() || b"~_".contains(&byte) {
+                        char::from(byte).to_string()
+                    } else {
+                        format!("%{byte:02X}")
+                    }
+                };
+                json!({ "$ref": format!("#/$defs/{}", pointer.bytes().map(encode).collect::<String>()) })
+            }
+            Type::Option(inner) => {
+                let mut schema = self.json(inner);
+                if !schema["type"].is_string() || schema["type"] == "null" {
+                    return json!({ "anyOf": [schema, { "type": "null" }] });
+                }
+                schema["type"] = json!([schema["type"], "null"]);
+                if let Some(Value::Array(values)) = schema.get_mut("enum") {
+                    values.push(Value::Null);
+                }
+                schema
+            }
+            Type::List(item) => json!({ "type": "array", "items": self.json(item) }),
+            Type::Tuple(items) => json!({ "type": "array", "prefixItems": all(items) }),
+            Type::Map(value) => {
+                json!({ "type": "object", "additionalProperties": self.json(value) })
+            }
+            Type::Struct(fields) => {
+                let properties =
+                    fields.iter().map(|(name, ty, _)| ((*name).to_owned(), self.json(ty)));
+                let required: Vec<_> = fields.iter().filter(|it| it.2).map(|it| it.0).collect();
+                json!({ "type": "object", "properties": Map::from_iter(properties), "required": required })
+            }
+            Type::Enum(keyword, variants) => json!({ *keyword: all(variants) }),
+            Type::Flattened(own, parts, others) => {
+                let mut schema = self.json(own);
+                match &all(parts)[..] {
+                    [] => {}
+                    [Value::Object(part)] => schema.as_object_mut().unwrap().extend(part.clone()),
+                    parts => schema["allOf"] = parts.into(),
+                }
+                if let Some(others) = others {
+                    let kind = if parts.is_empty() { "additional" } else { "unevaluated" };
+                    schema[format!("{kind}Properties")] = self.json(others);
+                }
+                schema
+            }
+        }
+    }
+
+    /// Returns a list of values for each of the first commands. Without `is_exact`, integers fit
+    /// into a `number`.
+    pub(crate) fn values(&mut self, is_exact: bool) -> Vec<Literal> {
+        let list = |at| {
+            let values: Vec<_> =
+                (0..6).map(|_| self.value(&Type::Named(at), 2, is_exact)).collect();
+            Literal::join(values, ['[', ']'])
+        };
+        (0..TYPES).map(list).collect()
+    }
+
+    fn value(&mut self, ty: &Type, depth: usize, is_exact: bool) -> Literal {
+        let count = self.below(depth + 1);
+        match ty {
+            Type::Null => Literal::new("null", "None"),
+            Type::Boolean if self.below(2) == 0 => Literal::new("true", "True"),
+            Type::Boolean => Literal::new("false", "False"),
+            Type::Text => Literal::text(self.pick(TEXTS)),
+            Type::Constant(text) => Literal::text(text),
+            Type::Float => {
+                let text = format!("{:?}", FLOATS[self.below(FLOATS.len())]);
+                Literal::new(&text, &text)
+            }
+            Type::Integer { is_signed, bits } => {
+                let max = u128::MAX >> (128 - bits + u32::from(*is_signed));
+                let random =
+                    u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
+                let magnitude = [0, max, random & max, (1 << 53 | 1) & max, 7][self.below(5)];
+                let sign = if *is_signed && magnitude > 0 && self.below(2) == 0 { "-" } else { "" };
+                let typescript = if is_exact && *bits >= 64 {
+                    format!("{sign}{magnitude}n")
+                } else {
+                    format!("{sign}{}", magnitude.min(SAFE_INTEGER_MAX.unsigned_abs()))
+                };
+                Literal::new(typescript, format!("{sign}{magnitude}"))
+            }
+            Type::Codes => Literal::new("-1", "-1"),
+            Type::Any if is_exact => Literal::new("[18446744073709551615n, 3]", "[2**64 - 1, 3]"),
+            Type::Any => Literal::new("{ a: [1e300, 3] }", "{'a': [1e300, 3]}"),
+            Type::Named(at) => self.value(&self.types[*at].clone(), depth, is_exact),
+            Type::Option(inner) => {
+                let ty = if self.below(3) == 0 { &Type::Null } else { inner };
+                self.value(ty, depth, is_exact)
+            }
+            Type::List(item) => {
+                Literal::join((0..count).map(|_| self.value(item, depth - 1, is_exact)), ['[', ']'])
+            }
+            Type::Tuple(items) => {
+                let items = items.iter().map(|item| self.value(item, depth, is_exact));
+                Literal::join(items, if is_exact { ['(', ')'] } else { ['[', ']'] })
+            }
+            Type::Map(value) => {
+                let keys = self.different("a|__proto__|7||größe", count).into_iter();
+                Literal::object(
+                    keys.map(|key| (key, self.value(value, depth - 1, is_exact))).collect(),
+                )
+            }
+            Type::Enum(keyword, variants) => {
+                let variant = &variants[self.below(variants.len())];
+                let mut value = self.value(variant, depth, is_exact);
+                if *keyword == "anyOf" {
+                    // mypy refuses a variant whose fields include those of another one.
+                    value.python = format!("cast(Any, {})", value.python);
+                }
+                value
+            }
+            Type::Struct(_) | Type::Flattened(..) => {
+                Literal::object(self.entries(ty, depth, is_exact))
+            }
+        }
+    }
+
+    fn entries(&mut self, ty: &Type, depth: usize, is_exact: bool) -> Vec<(&'static str, Literal)> {
+        let mut entries = Vec::new();
+        match ty {
+            Type::Struct(fields) => {
+                for (name, ty, is_required) in fields {
+                    if *is_required || self.below(2) == 0 {
+                        entries.push((*name, self.value(ty, depth, is_exact)));
+                    }
+                }
+            }
+            Type::Flattened(own, parts, others) => {
+                for part in std::iter::once(&**own).chain(parts) {
+                    entries.extend(self.entries(part, depth, is_exact));
+                }
+                if let Some(others) = others {
+                    entries.push(("other", self.value(others, depth, is_exact)));
+                }
+            }
+            Type::Named(at) => return self.entries(&self.types[*at].clone(), depth, is_exact),
+            Type::Enum(_, variants) => {
+                let variant = &variants[self.below(variants.len())];
+                return self.entries(variant, depth, is_exact);
+            }
+            _ => unreachable!("only structs and enums are flattened"),
+        }
+        entries
+    }
+
+    /// Returns a program in each language that sends values through the client in `file`, and fails
+    /// unless they come back.
+    pub(crate) fn programs(&mut self, file: &str, is_exact: bool) -> Literal {
+        let mut typescript = format!(
+            "import * as file from \"./{file}\";\nimport {{ callUnnamed, connect, same }} from \"./echo\";\n\
+             export async function run(): Promise<void> {{\n  const client = connect(file);\n"
+        );
+        let mut python = format!(
+            "from typing import Any, cast\nimport {file} as file\nfrom echo import URL, call_unnamed, same\n\
+             client = file.CLASS(URL)\n"
+        );
+        for (at, value) in self.values(is_exact).iter().enumerate() {
+            let Literal { typescript: ts, python: py } = value;
+            // Loose types in Python lack flattened parts.
+            let typed = if is_exact { py.clone() } else { format!("cast(Any, {py})") };
+            for client in ["client", "client.query"] {
+                typescript += &format!("  same(await {client}.echo{at}({ts}), {ts});\n");
+                python += &format!("same({client}.echo{at}({typed}), {py})\n");
+            }
+        }
+        let commands = json!(self.commands).to_string().replace('\u{2028}', "\\u2028");
+        typescript += &format!("  await callUnnamed(client, {commands});\n}}\n");
+        python += &format!("call_unnamed(client, {commands})\n");
+        Literal { typescript, python }
+    }
+}

@@ -1,0 +1,97 @@
+//! Types and values of generated clients, today and across releases.
+
+use std::fs;
+
+use quorate_tests::{Cluster, Settings};
+
+use super::super::environment::Environment;
+use super::project::{Project, SOURCES, prebuilt, succeed};
+use super::random::Module;
+use super::urls;
+
+/// The first seed of the random modules.
+const SEED: &str = "QUORATE_SEED";
+const SEEDS: u64 = 12;
+
+/// Writes a module that returns what it gets, with the schema in a file.
+fn write_echo(project: &Project, file: &str, name: &str, schema: &str) -> String {
+    project.write(file, wat::parse_str(include_str!("echo.wat").replace("NAME", name)).unwrap());
+    project.quorate(&["module", "schema", file, "--from", schema]);
+    project.path(file).display().to_string()
+}
+
+async fn start(module: &str) -> Cluster {
+    let settings =
+        Settings { nodes: 1, module: module.to_owned(), http: true, ..Settings::default() };
+    Cluster::start_with(settings).await.unwrap()
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn clients_of_random_schemas_compile_and_carry_every_value() {
+    let Some(project) = Project::new() else { return };
+    let first = std::env::var(SEED).map_or(0, |seed| seed.parse().unwrap());
+    let (mut typescript, mut python) = (String::new(), String::new());
+    let mut echoes = Vec::new();
+    for seed in first..first + SEEDS {
+        let mut module = Module::new(seed);
+        project.write("schema.json", module.schema().to_string());
+        let echo = write_echo(&project, &format!("{seed}.wasm"), module.name, "schema.json");
+        for (kind, flags) in [("loose", &[][..]), ("exact", &["--exact"])] {
+            let file = format!("{kind}_{seed}");
+            project.generate(&file, &echo, flags);
+            let client = fs::read_to_string(project.path(&format!("{file}.py"))).unwrap();
+            let mut classes = client.lines().filter_map(|line| line.strip_prefix("class "));
+            let (class, _) = classes.find_map(|line| line.split_once("(Quorate[")).unwrap();
+            let programs = module.programs(&file, kind == "exact");
+            project.write(&format!("use_{file}.ts"), programs.typescript);
+            project.write(&format!("use_{file}.py"), programs.python.replace("CLASS", class));
+            typescript += &format!("await (await import(\"./use_{file}\")).run();\n");
+            python += &format!("import use_{file}\n");
+        }
+        echoes.push(echo);
+    }
+    project.write("main.ts", format!("(async () => {{\n{typescript}}})();\n"));
+    project.write("main.py", python);
+    project.copy(&["echo.ts", "echo.py"]);
+    // The modules differ only in their names and schemas, which calls do not depend on.
+    let cluster = start(&echoes[0]).await;
+    project.check_and_run("main", &urls(&cluster));
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn programs_for_released_clients_work_with_these_and_with_new_ones() {
+    let Some(project) = Project::new() else { return };
+    let release = format!("{SOURCES}/releases/386b63d");
+    for file in fs::read_dir(&release).unwrap() {
+        project.copy(&[file.unwrap().path().to_str().unwrap()]);
+    }
+    let shop = write_echo(&project, "shop.wasm", "shop", "shop.json");
+    let clusters = [start("kv").await, start("work-queue").await, start(&shop).await];
+    let urls: Vec<String> = clusters.iter().flat_map(urls).collect();
+    project.check_and_run("main", &urls);
+
+    project.generate("kv", &prebuilt("kv"), &[]);
+    project.generate("work_queue", &prebuilt("work-queue"), &[]);
+    project.generate("shop", &shop, &[]);
+    project.check_and_run("main", &urls);
+
+    project.copy(&["limits.ts", "limits.py"]);
+    project.check_and_run("limits", &urls[2..]);
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn openapi_document_of_a_random_schema_is_valid() {
+    let Some(validator) = Environment::install(Environment::openapi, "OpenAPI") else { return };
+    let Some(project) = Project::new() else { return };
+    project.write("schema.json", Module::new(0).schema().to_string());
+    let cluster = start(&write_echo(&project, "echo.wasm", "echo", "schema.json")).await;
+    let check = "import sys, openapi_spec_validator as it; it.validate_url(sys.argv[1])";
+    succeed(validator.command().args([
+        "-c",
+        check,
+        &format!("{}/openapi.json", urls(&cluster)[0]),
+    ]));
+}
