@@ -37,9 +37,15 @@ async fn cluster_of_386b63d_is_upgraded_node_by_node_under_load() {
         upgrade.use_each_leader().await;
         // The first node also goes back once.
         for (node, binary) in [(1, &new), (1, &old), (1, &new), (2, &new), (3, &new)] {
+            assert!(
+                !upgrade.has_raised_levels(),
+                "node {node} has the old release, or returns to it"
+            );
             upgrade.restart(NodeId(node), binary).await;
             upgrade.use_each_leader().await;
         }
+        let is_raised = async || upgrade.has_raised_levels().then_some(());
+        wait_for("the levels are raised", is_raised).await.unwrap();
         is_done.store(true, Ordering::Relaxed);
     };
     tokio::join!(count, upgrade_all);
@@ -64,6 +70,11 @@ struct Upgrade<'a> {
 }
 
 impl Upgrade<'_> {
+    fn has_raised_levels(&self) -> bool {
+        let mut logs = self.cluster.ids().into_iter().map(|node| self.cluster.log(node));
+        logs.any(|log| log.contains("raised the feature levels"))
+    }
+
     async fn restart(&mut self, node: NodeId, binary: &Path) {
         assert!(self.cluster.stop_node(node).await.unwrap().success());
         self.wait_for_commands().await;
