@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_core::query;
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine;
 use quorate_raft::network::Transport;
@@ -17,7 +16,7 @@ use quorate_raft::network::peer_client::introduce;
 use quorate_raft::rpc::{Introduction, NodeName};
 use quorate_raft::types::{Member, NodeId};
 use quorate_runtime::drive::Driver;
-use quorate_storage::log::LogStore;
+use quorate_storage::log::{EntryKind, LogStore};
 use quorate_storage::state::StateStore;
 
 use super::raft_group::{Error, Settings};
@@ -110,11 +109,6 @@ pub(super) async fn check_at_start(
     addresses.remove("");
     let answers = ask(driver, local_node, transport, addresses, settings.timing.election_min).await;
     check(local_node, log_end(log), &answers)?;
-    // The state of a repaired node has the old members until it has served once.
-    let plan = query::membership_plan(&*state.view()).map_err(Error::Replay)?;
-    if plan.is_none_or(|plan| plan.cluster != local_node.cluster()) {
-        return Ok(());
-    }
     // Only `quorate repair quorum` takes a data directory to another cluster.
     let has_left = |answer: &&Introduction| {
         let NodeName { node, incarnation } = answer.name;
@@ -123,8 +117,11 @@ pub(super) async fn check_at_start(
             && node != local_node.name().node
             && ![[0; 16], local_node.cluster()].contains(&answer.cluster)
     };
-    match answers.values().find(has_left) {
-        Some(answer) => Err(Error::Superseded { node: answer.name.node }),
-        None => Ok(()),
+    let Some(other) = answers.values().find(has_left) else { return Ok(()) };
+    // This node may be the repaired one. Then its log has a newer membership than its state.
+    let unapplied = log.read(state.applied().map_or(0, |last| last.index + 1)..u64::MAX).await?;
+    if unapplied.iter().any(|entry| entry.kind == EntryKind::Membership) {
+        return Ok(());
     }
+    Err(Error::Superseded { node: other.name.node })
 }
