@@ -106,11 +106,8 @@ mod tests {
         let document = Schema::of_module(module).ok().flatten().expect("it has a schema").openapi();
         let post = |path: &str| &document["paths"][path]["post"];
         let parameters = |path| {
-            let name = |parameter: &Value| {
-                let shared = parameter["$ref"].as_str().and_then(|it| document.pointer(&it[1..]));
-                shared.unwrap_or(parameter)["name"].clone()
-            };
-            post(path)["parameters"].as_array().into_iter().flatten().map(name).collect::<Vec<_>>()
+            let parameters = post(path)["parameters"].as_array().into_iter().flatten();
+            parameters.map(|parameter| parameter["name"].clone()).collect::<Vec<_>>()
         };
         assert_eq!(
             parameters("/v1/stream"),
