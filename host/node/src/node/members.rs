@@ -70,7 +70,7 @@ impl Members {
         let Some((membership, step)) = self.next_step()? else {
             return Ok(());
         };
-        tracing::info!(?step, "changing the members of the cluster");
+        tracing::info!("changing the members of the cluster: {step}");
         let taken = match step {
             Step::ChangeMembership(change) => self.change(&membership, change).await,
             Step::ChangePlan(plan) => match self.propose(plan).await {

@@ -1,6 +1,7 @@
 //! The next step towards the membership plan. A pure function, so that tests can try many cases.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use quorate_core::records::MembershipPlan;
 use quorate_raft::membership::{MembershipChange, Voters};
@@ -35,6 +36,31 @@ pub(super) enum Step {
     ChangePlan(MembershipPlan),
     /// Makes one of these nodes the leader, because this node leaves the cluster.
     TransferLeadership(BTreeSet<NodeId>),
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (what, nodes): (_, Vec<&NodeId>) = match self {
+            Self::ChangeMembership(MembershipChange::FinishVoters) => {
+                return f.write_str("finishing a change of the voters");
+            }
+            Self::ChangeMembership(MembershipChange::SetVoters(nodes)) => {
+                ("the voters become", nodes.iter().collect())
+            }
+            Self::ChangeMembership(MembershipChange::SetMembers(members)) => {
+                ("new addresses for", members.keys().collect())
+            }
+            Self::ChangeMembership(MembershipChange::RemoveLearners(nodes)) => {
+                ("removing", nodes.iter().collect())
+            }
+            Self::ChangePlan(plan) => ("the planned members are", plan.members.keys().collect()),
+            Self::TransferLeadership(nodes) => {
+                ("leadership goes to one of", nodes.iter().collect())
+            }
+        };
+        let nodes: Vec<String> = nodes.into_iter().map(NodeId::to_string).collect();
+        write!(f, "{what} {}", nodes.join(", "))
+    }
 }
 
 impl Seen<'_> {
