@@ -14,7 +14,7 @@ mod timing;
 pub mod types;
 
 pub use handle::{
-    Consensus, LastAppends, Leadership, NodeFailure, NotConfirmed, NotLeader, PeerReport, PeerReports, Proposal,
-    ProposeError, Raft, Status, Stopped,
+    Consensus, LastAppends, Leadership, NodeFailure, NotConfirmed, NotLeader, PeerReport,
+    PeerReports, Proposal, ProposeError, Raft, Status, Stopped,
 };
 pub use timing::Timing;

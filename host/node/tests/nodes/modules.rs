@@ -45,7 +45,10 @@ pub(crate) fn request(hash: ModuleHash) -> ActivationRequest {
     }
 }
 
-pub(crate) async fn deploy(manager: &ModuleManager, module: &Tally) -> Result<ActivatedModule, Error> {
+pub(crate) async fn deploy(
+    manager: &ModuleManager,
+    module: &Tally,
+) -> Result<ActivatedModule, Error> {
     let uploaded = manager.upload(module.wasm()).await?;
     manager.activate(&request(uploaded.hash)).await
 }
