@@ -155,6 +155,15 @@ pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> Box<Cl
             node_error(fault, data_dir)
         }
         StartError::Engine(_) => stopped(error.to_string()).hint(ENGINE_HINT),
+        StartError::Store(
+            files @ (raft_group::Error::Log(_)
+            | raft_group::Error::State(_)
+            | raft_group::Error::NoLog
+            | raft_group::Error::StateAhead { .. }),
+        ) if files.needs_operator() => stopped(ErrorChain(error).to_string()).hint(
+            "delete no single file. If this is not the right data directory or release, put the right one\n\
+             back. Otherwise move all files away, and replace the node (docs/recovery.md)",
+        ),
         other => stopped(ErrorChain(other).to_string()),
     }
 }

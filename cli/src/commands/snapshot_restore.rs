@@ -42,9 +42,6 @@ pub(crate) async fn run(
     let config = read(&args.source, None)?.config;
     let data_dir = &config.node.data_dir;
     let file = input::name(&args.file);
-    let snapshot = input::open(&args.file).and_then(SnapshotStream::new);
-    let snapshot =
-        snapshot.map_err(|error| CliError::input(format!("cannot read {file}: {error}")))?;
     let refused = |slug, error: &dyn Error| {
         let text = format!("cannot restore {file}: {}", ErrorChain(error));
         CliError::new(Exit::REFUSED, slug, text)
@@ -56,23 +53,29 @@ pub(crate) async fn run(
              others with `quorate cluster token`",
         ));
     }
+    let disk = FileDisk::open(data_dir);
+    let disk = disk.map_err(|error| refused(Slug::RecoveryRefused, &error))?;
+    let data_dir = data_dir.display().to_string();
+    let failed = |error| match error {
+        ForkError::NotEmpty => refused(Slug::DirectoryNotEmpty, &error)
+            .hint(format!("restore it to an empty directory, or empty {data_dir}")),
+        _ => refused(Slug::RecoveryRefused, &error),
+    };
+    // Mark the directory first. Whatever fails afterwards, no empty cluster starts there.
+    fork::begin_restore(&disk).map_err(failed)?;
+    let snapshot = input::open(&args.file).and_then(SnapshotStream::new);
+    let snapshot =
+        snapshot.map_err(|error| CliError::input(format!("cannot read {file}: {error}")))?;
     if let Some((problem, hint)) = snapshot.problem() {
         let text = format!("cannot restore {file}: {problem}");
         return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(hint));
     }
-    let disk = FileDisk::open(data_dir);
-    let disk = disk.map_err(|error| refused(Slug::RecoveryRefused, &error))?;
     let progress = Progress::new(options);
     progress.begin(0, "restoring the snapshot");
     let node = config.node_id().unwrap_or(1);
     let restored = fork::restore(Arc::new(disk), &driver()?, node, snapshot).await;
     progress.end();
-    let data_dir = data_dir.display().to_string();
-    let restored = restored.map_err(|error| match error {
-        ForkError::NotEmpty => refused(Slug::DirectoryNotEmpty, &error)
-            .hint(format!("restore it to an empty directory, or empty {data_dir}")),
-        _ => refused(Slug::RecoveryRefused, &error),
-    })?;
+    let restored = restored.map_err(failed)?;
     let output = RestoreOutput {
         data_dir,
         old_cluster_id: hex(&restored.cluster),

@@ -187,7 +187,9 @@ impl LeaderClient {
         };
         match answer.outcome {
             Outcome::NotLeader { .. } => retry("the leader changes", 0),
-            Outcome::Overloaded { retry_after_ms } => retry("the cluster is busy", retry_after_ms),
+            Outcome::Overloaded { retry_after_ms } => {
+                retry("the leader is busy, or has no majority", retry_after_ms)
+            }
             Outcome::Migrating => retry("a migration is changing the data", 100),
             Outcome::NoModule => retry("the cluster has no module yet", 100),
             Outcome::Unknown => Err(FailedAttempt::lost("the leader changed during the command")),

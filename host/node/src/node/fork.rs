@@ -22,7 +22,7 @@ use quorate_runtime::metrics::Metrics;
 use quorate_storage::disk::Disk;
 use quorate_storage::log::{EntryKind, ExpectedIdentity, LogEntry, LogStore};
 use quorate_storage::state::{self, ReceiveError, StateStore};
-use quorate_storage::{Identity, LogPosition, marker_file};
+use quorate_storage::{Identity, LogPosition, marker_file, reserve};
 
 use super::raft_group::{self, Tuning};
 use super::stores::{self, RESTORING_FILE};
@@ -135,8 +135,22 @@ impl Survivor {
     }
 }
 
-/// Restores a snapshot to an empty data directory, as the only member of a new cluster. Until this has
-/// succeeded, a marker keeps a node from starting there, and allows another attempt.
+/// Marks an empty data directory, so that no node starts there until [`restore`] has succeeded. Removes the
+/// files of an earlier attempt.
+///
+/// # Errors
+/// [`ForkError::NotEmpty`], or any I/O error.
+pub fn begin_restore(disk: &dyn Disk) -> Result<(), ForkError> {
+    // A refused start may leave the reserve. The marker is written under a temporary name first.
+    let is_no_data = |name: &String| name == reserve::FILE || name.starts_with(RESTORING_FILE);
+    if !disk.list()?.iter().all(is_no_data) && !disk.exists(RESTORING_FILE)? {
+        return Err(ForkError::NotEmpty);
+    }
+    marker_file::write(disk, RESTORING_FILE, "")?;
+    Ok(remove_attempt(disk)?)
+}
+
+/// Restores a snapshot to an empty data directory, as the only member of a new cluster.
 ///
 /// # Errors
 /// See [`ForkError`].
@@ -146,14 +160,7 @@ pub async fn restore(
     node: NodeId,
     snapshot: impl SnapshotSource,
 ) -> Result<RestoredSnapshot, ForkError> {
-    // The marker is written under a temporary name first.
-    let names = disk.list()?;
-    let is_empty = names.iter().all(|name| name.starts_with(RESTORING_FILE));
-    if !is_empty && !disk.exists(RESTORING_FILE)? {
-        return Err(ForkError::NotEmpty);
-    }
-    marker_file::write(&*disk, RESTORING_FILE, "")?;
-    remove_attempt(&*disk)?;
+    begin_restore(&*disk)?;
     let restored = restore_files(&disk, driver, node, snapshot).await;
     if restored.is_ok() {
         disk.remove(RESTORING_FILE)?

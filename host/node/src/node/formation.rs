@@ -152,7 +152,7 @@ impl Formation {
             members.insert(*peer, member.map_err(Obstacle::Configuration)?);
         }
         if let Some(sighting) = self.node.other_cluster.ever() {
-            return Err(Obstacle::Configuration(format!("{sighting}: {SECOND_CLUSTER}")));
+            return Err(Obstacle::Configuration(sighting.to_string()));
         }
         if !self.is_first() {
             let reason = "waiting for the node with the lowest id";

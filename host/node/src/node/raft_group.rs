@@ -122,6 +122,9 @@ impl RaftGroup {
         join::forget_incarnation(&*disk)?;
         let identity = log.identity();
         if identity.cluster == [0; 16] {
+            if !settings.may_form {
+                return Err(Error::NoData);
+            }
             genesis.check()?;
         }
         apply_status.restart_from(&state).map_err(Error::Replay)?;
@@ -632,8 +635,8 @@ pub enum Error {
     Superseded { node: NodeId },
     /// The data directory is empty, and the node may not form a cluster.
     #[error(
-        "the data directory is empty, and cluster.form is false. Put the data directory back, or start \
-         this server with a token of `quorate cluster token --replaces`"
+        "the data directory has no data, and cluster.form is false. Put the data directory back, restore \
+         a snapshot, or start this server with a token of `quorate cluster token --replaces`"
     )]
     NoData,
     /// An earlier process has left a marker that this data directory must not be used.

@@ -37,7 +37,8 @@ pub(super) const SECOND_CLUSTER: &str = "this node began with an empty data dire
 pub(super) fn check_markers(disk: &dyn Disk) -> Result<(), Error> {
     if disk.exists(RESTORING_FILE)? {
         return Err(Error::Marked(
-            "`quorate snapshot restore` failed or was interrupted in this data directory. Run it again",
+            "`quorate snapshot restore` failed or was interrupted in this data directory. Run it again. For a \
+             new cluster without data, empty the directory instead",
         ));
     }
     if disk.exists(SECOND_CLUSTER_FILE)? {

@@ -20,6 +20,12 @@ pub enum Sighting {
     /// The other cluster has a member at the address of this node.
     #[error("node {node} of another cluster calls this node as one of its members")]
     Called { node: NodeId },
+    /// A cluster has a member at the address of this node, which belongs to no cluster.
+    #[error(
+        "the data of this node is missing: node {node} calls it as a member of a running cluster. Put the \
+         data directory back, or replace the node"
+    )]
+    CalledWithoutData { node: NodeId },
     /// A node of the other cluster has the address of a member of this one.
     #[error("a node of another cluster answers at {address}, the address of node {member}")]
     Answered { member: NodeId, address: String },
@@ -29,7 +35,7 @@ impl OtherCluster {
     /// Records a contact, and logs it if there was none recently.
     pub fn seen(&self, sighting: Sighting, at: Instant) {
         if self.recent(at).is_none() {
-            tracing::error!("two clusters use the same addresses: {sighting}");
+            tracing::error!("{sighting}");
         }
         *self.last() = Some((sighting, at));
     }

@@ -181,7 +181,12 @@ impl PeerService {
         let is_own =
             envelope.cluster == cluster || (cluster == [0; 16] && envelope.to == local_node.name());
         if !is_own && envelope.cluster != [0; 16] {
-            let sighting = Sighting::Called { node: envelope.from.node };
+            let node = envelope.from.node;
+            let sighting = if cluster == [0; 16] {
+                Sighting::CalledWithoutData { node }
+            } else {
+                Sighting::Called { node }
+            };
             self.deps.other_cluster.seen(sighting, self.deps.driver.now());
         }
     }
