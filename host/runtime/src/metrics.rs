@@ -14,6 +14,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
 use crate::build::BuildInfo;
@@ -181,7 +182,7 @@ macro_rules! metrics {
                 let registry = root.sub_registry_with_prefix("quorate");
                 $(let $field: $type = $make; registry.register($name, $help, $field.clone());)*
                 let metrics = Self { registry: Arc::default(), $($field,)* };
-                metrics.build.get_or_create(&BuildInfo::current()).set(1);
+                registry.register("build", "The binary", Info::new(BuildInfo::current()));
                 compat::register(&metrics, registry);
                 Self { registry: Arc::new(root), ..metrics }
             }
@@ -333,7 +334,6 @@ metrics! {
         "Calls of the module that trapped";
     state_hash_mismatch: Counter = Counter::default(), "state_hash_mismatch",
         "Consistency checks at which the state of this node differed";
-    build: Family<BuildInfo, Gauge> = Family::default(), "build_info", "1 for the binary";
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -351,13 +351,16 @@ impl Metrics {
     }
 
     /// Encodes all metrics in the text format of Prometheus. There, a counter is declared with the
-    /// suffix of its samples.
+    /// suffix of its samples, and there is no type `info`.
     pub fn encode_classic(&self) -> String {
         let text = self.encode();
         let declared = text.lines().filter_map(|line| line.strip_prefix("# TYPE "));
         let counters: Vec<&str> = declared.filter_map(|it| it.strip_suffix(" counter")).collect();
         let convert = |line: &str| match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "EOF"] => String::new(),
+            ["#", keyword, "quorate_build", rest] => {
+                format!("# {keyword} quorate_build_info {}\n", rest.replace("info", "gauge"))
+            }
             ["#", keyword, name, rest] if counters.contains(&name) => {
                 format!("# {keyword} {name}_total {rest}\n")
             }
@@ -438,6 +441,7 @@ mod tests {
         let exposed: BTreeSet<String> = lines
             .map(|line| match line.split_once(' ').expect("a name and a type") {
                 (name, "counter") => format!("{name}_total"),
+                (name, "info") => format!("{name}_info"),
                 (name, _) => name.to_owned(),
             })
             .collect();
@@ -451,6 +455,7 @@ mod tests {
             name.trim_end_matches("_total").to_owned()
         };
         let mut known: BTreeSet<String> = NAMES.iter().map(|name| (*name).to_owned()).collect();
+        known.insert("build_info".to_owned());
         let process = exposed.iter().filter(|name| name.starts_with("process_"));
         known.extend(process.map(|name| bare(&name.as_str())));
         known.extend(compat::OLD_NAMES.map(str::to_owned));

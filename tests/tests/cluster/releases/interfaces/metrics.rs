@@ -19,11 +19,7 @@ pub(super) fn families(text: &str) -> Value {
     for line in text.lines() {
         if let Some(family) = line.strip_prefix("# TYPE ") {
             let kind;
-            (name, kind) = match family {
-                // Both declare the same series. The text format of Prometheus has no type `info`.
-                "quorate_build_info gauge" => ("quorate_build", "info"),
-                family => family.split_once(' ').unwrap(),
-            };
+            (name, kind) = family.split_once(' ').unwrap();
             families[name] = json!({ "type": kind, "labels": {} });
         } else if let Some((_, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
             for (label, _) in labels.split("\",").filter_map(|pair| pair.split_once('=')) {
