@@ -84,9 +84,6 @@ class _Client:
         """
         if not urls:
             raise ValueError("the address of a node is missing")
-        for url in urls:
-            if not url.lower().startswith(("http://", "https://")):
-                raise ValueError(f"{url!r} does not begin with http:// or https://")
         tls = None if ca is None and server_name is None else _TlsContext.trusting(ca, server_name)
         self._link = _Link([url.rstrip("/") for url in urls], token, timeout, tls)
 

@@ -84,9 +84,6 @@ class _Client:
         """
         if not urls:
             raise ValueError("the address of a node is missing")
-        for url in urls:
-            if not url.lower().startswith(("http://", "https://")):
-                raise ValueError(f"{url!r} does not begin with http:// or https://")
         tls = None if ca is None and server_name is None else _TlsContext.trusting(ca, server_name)
         self._link = _Link([url.rstrip("/") for url in urls], token, timeout, tls)
 
@@ -842,7 +839,7 @@ class JobResult(TypedDict):
     result: str
 
 #: State of a `Job`.
-JobState: TypeAlias = "Literal['waiting'] | Literal['pausing'] | Literal['running'] | Literal['failed']"
+JobState: TypeAlias = "Literal['waiting', 'pausing', 'running', 'failed']"
 
 JobStatusOpenFields = TypedDict("JobStatusOpenFields", {
     "attempt": "int",
@@ -865,7 +862,7 @@ class JobStatusDone(TypedDict):
     done: JobResult
 
 #: A job, as far as the queue knows it.
-JobStatus: TypeAlias = "JobStatusOpen | JobStatusDone | Literal['unknown']"
+JobStatus: TypeAlias = "Literal['unknown'] | JobStatusOpen | JobStatusDone"
 
 #: Numbers of jobs.
 @final
@@ -902,7 +899,7 @@ class QueryFailed(TypedDict):
     failed: QueryFailedFields
 
 #: A query.
-Query: TypeAlias = "QueryJob | QueryJobs | QueryFailed | Literal['totals']"
+Query: TypeAlias = "Literal['totals'] | QueryJob | QueryJobs | QueryFailed"
 
 @final
 class ResponseSubmittedFields(TypedDict):
@@ -917,7 +914,7 @@ class ResponseCancelled(TypedDict):
     cancelled: bool
 
 #: Response to a command.
-Response: TypeAlias = "ResponseSubmitted | Literal['recorded'] | ResponseCancelled"
+Response: TypeAlias = "Literal['recorded'] | ResponseSubmitted | ResponseCancelled"
 
 Request = TypedDict("Request", {
     "attempt": "int",

@@ -289,7 +289,7 @@ impl<'a> Types<'a> {
                 let context = format!("{context}Item");
                 let items: Vec<_> = items.iter().map(|item| self.inline(item, &context)).collect();
                 if !is_exact {
-                    return format!("list[{}]", union(items, NEVER));
+                    return format!("list[{}]", any_of(items));
                 }
                 let items = if items.is_empty() { "()".to_owned() } else { items.join(", ") };
                 format!("{TUPLE}[{items}]")
@@ -317,12 +317,12 @@ impl<'a> Types<'a> {
                     };
                     self.inline(&variant.ty, &context)
                 });
-                union(types, NEVER)
+                any_of(types)
             }
             Type::All(_) if !is_exact => self.inline(ty.outline(), context),
             Type::All(_) => {
                 let forms = self.schema.merge(ty);
-                union(forms.iter().map(|form| self.merged(form, context)), NEVER)
+                any_of(forms.iter().map(|form| self.merged(form, context)))
             }
         }
     }
@@ -434,6 +434,20 @@ impl<'a> Types<'a> {
         }
         Some((parameters, format!("{{{}}}", entries.join(", "))))
     }
+}
+
+/// Returns a union, with all constants in one `Literal`.
+fn any_of(types: impl IntoIterator<Item = String>) -> String {
+    let (mut constants, mut others) = (Vec::new(), Vec::new());
+    for ty in types {
+        let constant = ty.strip_prefix("Literal[").and_then(|rest| rest.strip_suffix(']'));
+        match constant.filter(|constant| !constant.contains(" | ")) {
+            Some(constant) => constants.push(constant.to_owned()),
+            None => others.push(ty),
+        }
+    }
+    let literal = (!constants.is_empty()).then(|| format!("Literal[{}]", constants.join(", ")));
+    union(literal.into_iter().chain(others), NEVER)
 }
 
 /// Returns a string literal that needs no escapes within an annotation in double quotes.
