@@ -436,7 +436,10 @@ async fn follower_serves_ten_thousand_streams_beside_calls() {
         return eprintln!("SKIPPED: the hard limit of file descriptors is below 18 000");
     }
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
-    let settings = Settings { http: true, streams_max: Some(STREAMS), ..Settings::default() };
+    // In a debug build, a batch of streams delays heartbeats for longer than the usual timeout of tests.
+    let election_timeout = [2, 4].map(std::time::Duration::from_secs);
+    let streams_max = Some(STREAMS);
+    let settings = Settings { http: true, streams_max, election_timeout, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let (leader, follower) =
         (cluster.wait_for_leader().await.unwrap(), cluster.follower().await.unwrap());
