@@ -167,7 +167,9 @@ fn config_check_warns_of_a_setting_without_an_effect() {
 #[test]
 fn restore_names_what_it_got_instead_of_a_snapshot() {
     let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join("c"), "[node]\ndata-dir = \"data\"\n").unwrap();
+    let config = "[node]\ndata-dir = 'data'\n[listen]\nclient = 'tcp://127.0.0.1:0'\n\
+                  raft = 'tcp://127.0.0.1:0'\nadmin = '127.0.0.1:0'\n";
+    fs::write(folder.path().join("c"), config).unwrap();
     fs::write(folder.path().join("s.gz"), b"\x1f\x8b\x08\0").unwrap();
     for (file, expected) in
         [("s.gz", "compressed with gzip"), ("c", "not a snapshot"), ("-", "input: it is empty")]
@@ -175,7 +177,8 @@ fn restore_names_what_it_got_instead_of_a_snapshot() {
         let error = quorate(folder.path(), &format!("snapshot restore {file} --config c"));
         assert!(error.as_ref().is_err_and(|error| error.contains(expected)), "{error:?}");
     }
-    assert!(!folder.path().join("data").exists());
+    let error = quorate(folder.path(), "serve --config c").unwrap_err();
+    assert!(error.contains("restore` failed or was interrupted"), "{error}");
 }
 
 #[test]

@@ -26,8 +26,12 @@ fn check<M: Debug + PartialEq>(
     let Ok(message) = decode(frame) else { return };
     assert_eq!(peek_version(frame), Ok(version));
     let encoded = encode(&message).expect("a decoded message can be encoded");
-    assert!(encoded.len() <= frame.len(), "{message:?} grew");
     assert_eq!(decode(&encoded).as_ref(), Ok(&message));
+    // A `ContinueSession` may leave out its last 16 bytes.
+    if frame.starts_with(b"zraft\x02\x02") && encoded == [frame, &[0; 16]].concat() {
+        return;
+    }
+    assert!(encoded.len() <= frame.len(), "{message:?} grew");
 
     // Only version 1 allows bytes after the message.
     let longer = decode(&[frame, &[0xff]].concat());
