@@ -205,8 +205,8 @@ fn response_deadline() -> Instant {
     Instant::now() + RESPONSE_TIMEOUT
 }
 
-/// Treats every error as one of this node only. If no other node helps, a node that does not lead means
-/// that there is no leader.
+/// Lets the caller try the next node after any error. If every node says that it does not lead, the
+/// cluster has no leader.
 fn try_next(error: RequestError) -> NodeError {
     match error {
         RequestError::Refused(_, mut error) => {

@@ -1,6 +1,6 @@
 //! The bytes that the SDK stores, sends and exports are those of commit 386b63d.
 //!
-//! That commit wrote `layout.txt`. A module that is only built again keeps its state version, so no
+//! `layout.txt` holds those bytes. A module that is only built again keeps its state version, so no
 //! migration runs, and any other byte here makes its data unreadable.
 
 use std::cell::RefCell;

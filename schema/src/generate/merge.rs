@@ -5,7 +5,7 @@ use crate::{Field, Schema, Type};
 /// Forms of one type. Each flattened enum multiplies them.
 const FORMS_MAX: usize = 1024;
 
-/// One form of a type with flattened parts.
+/// A plain object that a type with flattened parts can be. Each flattened variant gives another one.
 #[derive(Debug, Clone)]
 pub(super) struct Merged {
     pub(super) ty: Type,

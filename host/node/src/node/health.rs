@@ -22,7 +22,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
 const CATCH_UP_STEP: Duration = Duration::from_millis(10);
 
-/// Whether a node is part of a cluster that can serve.
+/// The verdict on a node: it is healthy if it is part of a cluster that can serve.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Health {

@@ -1,4 +1,4 @@
-//! One HTTP request on a connection of its own. It uses HTTP/1.0, whose responses end with the connection.
+//! Sends each HTTP request on a new connection, with HTTP/1.0, whose responses end with the connection.
 
 use std::time::Duration;
 
