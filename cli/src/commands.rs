@@ -1,9 +1,7 @@
 //! The commands. Most have a file of their own.
 
 pub(crate) mod call;
-pub(crate) mod cluster_hash;
-pub(crate) mod cluster_members;
-pub(crate) mod cluster_status;
+pub(crate) mod cluster;
 pub(crate) mod compile;
 pub(crate) mod completion;
 pub(crate) mod config;
@@ -15,21 +13,11 @@ pub(crate) mod generate;
 pub(crate) mod identity;
 pub(crate) mod limits;
 pub(crate) mod man_pages;
-pub(crate) mod module_build;
-pub(crate) mod module_check;
-pub(crate) mod module_deploy;
-mod module_dry_run;
-pub(crate) mod module_inspect;
-pub(crate) mod module_list;
-pub(crate) mod module_logs;
-pub(crate) mod module_run;
-pub(crate) mod module_schema;
+pub(crate) mod module;
 pub(crate) mod new;
-pub(crate) mod repair_quorum;
-pub(crate) mod repair_skip;
+pub(crate) mod repair;
 pub(crate) mod serve;
 pub(crate) mod session;
-pub(crate) mod snapshot_restore;
-pub(crate) mod snapshot_save;
+pub(crate) mod snapshot;
 pub(crate) mod stream;
 pub(crate) mod work;

@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 
 use crate::args::session::CallArgs;
 use crate::args::{Cli, Command, Format, GlobalArgs, PayloadArgs, RepairSkipArgs};
-use crate::commands::cluster_hash::NodeHash;
-use crate::commands::module_list::ModuleDetails;
-use crate::commands::{repair_skip, stream};
+use crate::commands::cluster::hash::NodeHash;
+use crate::commands::module::list::ModuleDetails;
+use crate::commands::{repair, stream};
 use crate::error::{CliError, Slug};
-use crate::output::{Exit, one_line, print, print_json};
+use crate::terminal::output::{Exit, one_line, print, print_json};
 
 write_old_names!(ModuleDetails, "active" was "in-force");
 write_old_names!(NodeHash, "consistency-check" was "checkpoint");
@@ -147,7 +147,7 @@ pub(crate) async fn skip(args: &OldSkipArgs, options: &GlobalArgs) -> Result<Exi
              quorate repair skip --data-dir DIR {index} {position}{flag}"
         )));
     };
-    repair_skip::run(&RepairSkipArgs { data_dir, index, position, whole }, options).await
+    repair::skip::run(&RepairSkipArgs { data_dir, index, position, whole }, options).await
 }
 
 /// A job of the module work-queue of ed451dc. A cluster runs that module until it gets another one.

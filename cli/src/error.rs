@@ -7,7 +7,7 @@ use quorate_node::config;
 
 use crate::args::Format;
 use crate::commands::explain;
-use crate::output::{Exit, escape_controls};
+use crate::terminal::output::{Exit, escape_controls};
 
 /// Error of a command. It can have several messages.
 #[derive(Debug, Clone, PartialEq, Eq)]

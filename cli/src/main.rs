@@ -3,24 +3,14 @@
 //! Results go to standard output, everything else to standard error.
 
 mod args;
-mod arguments;
+mod client;
 mod commands;
 mod compat;
-mod confirm;
-mod credentials;
 mod error;
-mod http;
-mod identity;
-mod input;
-mod leader;
-mod local_admission;
-mod output;
+mod keys;
+mod module_file;
 mod payload;
-mod progress;
-mod session;
-mod signals;
-mod survey;
-mod topology;
+mod terminal;
 
 use std::process::ExitCode;
 
@@ -30,8 +20,8 @@ use args::session::SessionCommand;
 use args::{Cli, ClusterCommand, Command, GlobalArgs, RepairCommand, SnapshotCommand};
 use commands::*;
 use error::CliError;
-use output::{Exit, log_to_stderr, print_result};
 use quorate_runtime::build::BuildInfo;
+use terminal::output::{Exit, log_to_stderr, print_result};
 
 /// Nodes often free memory on another thread than the one that allocated it. mimalloc is made for
 /// that.
@@ -57,18 +47,18 @@ fn run(command: &Command, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
         Command::Compile => compile::run(),
         Command::New(args) => new::run(args, options),
         Command::Module(command) => match command {
-            ModuleCommand::Build(args) => module_build::run(args, options),
-            ModuleCommand::Check(args) => module_check::run(args, options),
-            ModuleCommand::Inspect(args) => module_inspect::run(args, options),
-            ModuleCommand::Schema(args) => module_schema::run(args, options),
-            ModuleCommand::Run(args) => module_run::run(args, options),
-            ModuleCommand::Deploy(args) => online(module_deploy::deploy(args, options), options),
-            ModuleCommand::List => online(module_list::list(options), options),
-            ModuleCommand::Show(args) => online(module_list::show(args, options), options),
+            ModuleCommand::Build(args) => module::build::run(args, options),
+            ModuleCommand::Check(args) => module::check::run(args, options),
+            ModuleCommand::Inspect(args) => module::inspect::run(args, options),
+            ModuleCommand::Schema(args) => module::schema::run(args, options),
+            ModuleCommand::Run(args) => module::run::run(args, options),
+            ModuleCommand::Deploy(args) => online(module::deploy::deploy(args, options), options),
+            ModuleCommand::List => online(module::list::list(options), options),
+            ModuleCommand::Show(args) => online(module::list::show(args, options), options),
             ModuleCommand::Rollback(args) => {
-                online(module_deploy::rollback(args, options), options)
+                online(module::deploy::rollback(args, options), options)
             }
-            ModuleCommand::Logs(args) => online(module_logs::run(args, options), options),
+            ModuleCommand::Logs(args) => online(module::logs::run(args, options), options),
         },
         Command::Console(args) => online(console::run(args, options), options),
         Command::Call(args) => online(call::call(args, options), options),
@@ -85,27 +75,29 @@ fn run(command: &Command, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
             SessionCommand::Close(args) => online(commands::session::close(args, options), options),
         },
         Command::Cluster(command) => match command {
-            ClusterCommand::Status => online(as_operator(cluster_status::run(options)), options),
-            ClusterCommand::Token(args) => online(cluster_members::token(args, options), options),
-            ClusterCommand::Remove(args) => online(cluster_members::remove(args, options), options),
-            ClusterCommand::Lead(args) => online(cluster_members::lead(args, options), options),
-            ClusterCommand::Drain(args) => online(cluster_members::drain(args, options), options),
-            ClusterCommand::Hash => online(as_operator(cluster_hash::run(options)), options),
+            ClusterCommand::Status => online(as_operator(cluster::status::run(options)), options),
+            ClusterCommand::Token(args) => online(cluster::members::token(args, options), options),
+            ClusterCommand::Remove(args) => {
+                online(cluster::members::remove(args, options), options)
+            }
+            ClusterCommand::Lead(args) => online(cluster::members::lead(args, options), options),
+            ClusterCommand::Drain(args) => online(cluster::members::drain(args, options), options),
+            ClusterCommand::Hash => online(as_operator(cluster::hash::run(options)), options),
         },
         Command::Identity(command) => commands::identity::run(command, options),
         Command::Limits(LimitsCommand::Show) => online(limits::show(options), options),
         Command::Limits(LimitsCommand::Set(args)) => online(limits::set(args, options), options),
         Command::Snapshot(SnapshotCommand::Save(args)) => {
-            online(snapshot_save::run(args, options), options)
+            online(snapshot::save::run(args, options), options)
         }
         Command::Snapshot(SnapshotCommand::Restore(args)) => {
-            online(snapshot_restore::run(args, options), options)
+            online(snapshot::restore::run(args, options), options)
         }
         Command::Repair(RepairCommand::Skip(args)) => {
-            online(repair_skip::run(args, options), options)
+            online(repair::skip::run(args, options), options)
         }
         Command::Repair(RepairCommand::Quorum(source)) => {
-            online(repair_quorum::run(source, options), options)
+            online(repair::quorum::run(source, options), options)
         }
         Command::Config(command) => config::run(command, options),
         Command::Doctor(args) => online(doctor::run(args, options), options),
@@ -124,7 +116,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
 async fn as_operator(
     command: impl Future<Output = Result<Exit, Box<CliError>>>,
 ) -> Result<Exit, Box<CliError>> {
-    identity::check_operator()?;
+    client::identity::check_operator()?;
     command.await
 }
 
@@ -142,7 +134,7 @@ fn block_on<T>(
     future: impl Future<Output = Result<T, Box<CliError>>>,
     options: &GlobalArgs,
 ) -> Result<T, Box<CliError>> {
-    identity::load(options)?;
+    client::identity::load(options)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

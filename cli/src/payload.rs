@@ -1,6 +1,8 @@
 //! Payloads of commands and queries. Users write them as JSON, which the active module converts, or
 //! as bytes.
 
+pub(crate) mod by_name;
+
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,12 +16,12 @@ use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use crate::args::PayloadArgs;
-use crate::arguments::begin_with_name;
+use crate::client::http::{self, NodeError, RequestError};
+use crate::client::topology::DiscoveredTopology;
 use crate::error::{CliError, Slug, is_too_old};
-use crate::http::{self, NodeError, RequestError};
-use crate::input::{self, read_file, read_text};
-use crate::output::Exit;
-use crate::topology::DiscoveredTopology;
+use crate::payload::by_name::begin_with_name;
+use crate::terminal::input::{self, read_file, read_text};
+use crate::terminal::output::Exit;
 
 const INPUT_BYTES_MAX: u64 = 4 << 20;
 /// Pause before the nodes are asked again, if a node is still loading its module.

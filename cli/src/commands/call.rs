@@ -8,14 +8,14 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::args::session::{CallArgs, QueryArgs};
 use crate::args::{Format, GlobalArgs, PayloadArgs};
-use crate::arguments::{self, CallKind, active_schema};
-use crate::credentials::SessionCredentials;
+use crate::client::credentials::SessionCredentials;
+use crate::client::identity;
+use crate::client::session::{Session, attempt_timeout, call_error};
+use crate::client::topology::{DiscoveredTopology, discover, discover_members};
 use crate::error::{CliError, Slug};
-use crate::identity;
-use crate::output::{Exit, print_result};
+use crate::payload::by_name::{self, CallKind, active_schema};
 use crate::payload::{PayloadConverter, UserPayload};
-use crate::session::{Session, attempt_timeout, call_error};
-use crate::topology::{DiscoveredTopology, discover, discover_members};
+use crate::terminal::output::{Exit, print_result};
 
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -71,7 +71,7 @@ async fn list(
     deadline: Instant,
 ) -> Result<Exit, Box<CliError>> {
     let topology = discover_members(options, deadline).await?;
-    arguments::list(&active_schema(&topology, deadline).await?, kind, options)
+    by_name::list(&active_schema(&topology, deadline).await?, kind, options)
 }
 
 /// Converts the payload of the arguments to bytes. The second result is true if the user did not give
@@ -87,7 +87,7 @@ async fn to_bytes(
         Some(payload) => payload,
         None => {
             let schema = active_schema(topology, deadline).await?;
-            UserPayload::Json(arguments::to_json(&schema, kind, &args.arguments)?)
+            UserPayload::Json(by_name::to_json(&schema, kind, &args.arguments)?)
         }
     };
     let is_json = payload.json().is_some();

@@ -8,7 +8,7 @@ use quorate_engine::CompilerProcess;
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 use crate::error::CliError;
-use crate::output::Exit;
+use crate::terminal::output::Exit;
 
 /// Returns the command that a node uses to compile modules: this program.
 pub(crate) fn compiler() -> CompilerProcess {

@@ -13,11 +13,11 @@ use clap_complete::{CompleteEnv, Shell};
 use tokio::time::Instant;
 
 use crate::args::{Cli, Command, CompletionArgs};
-use crate::arguments::{CallKind, active_schema, next_words};
 use crate::block_on;
+use crate::client::topology::discover_members;
 use crate::error::CliError;
-use crate::output::{Exit, print};
-use crate::topology::discover_members;
+use crate::payload::by_name::{CallKind, active_schema, next_words};
+use crate::terminal::output::{Exit, print};
 
 const PROGRAM: &str = "quorate";
 /// Replaces the script of clap_complete for zsh. That one adds a space after `key=`, and does nothing at

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::serve::{driver, parse_log_filter, start_error};
 use crate::args::{ConfigCommand, ConfigSourceArgs, Format, GlobalArgs};
 use crate::error::CliError;
-use crate::output::{Exit, print, print_json};
+use crate::terminal::output::{Exit, print, print_json};
 
 #[derive(Serialize)]
 struct SettingOutput<'a> {

@@ -30,16 +30,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Duration, Instant};
 
 use crate::args::GlobalArgs;
-use crate::arguments::CallKind;
-use crate::commands::cluster_status::ClusterReport;
+use crate::client::http::{self, RequestError};
+use crate::client::session::Session;
+use crate::client::topology::discover;
+use crate::commands::cluster::status::ClusterReport;
 use crate::commands::serve::driver;
 use crate::error::{CliError, Slug};
-use crate::http::{self, RequestError};
-use crate::output::{Exit, print};
 use crate::payload::UserPayload;
-use crate::session::Session;
-use crate::signals::Signals;
-use crate::topology::discover;
+use crate::payload::by_name::CallKind;
+use crate::terminal::output::{Exit, print};
+use crate::terminal::signals::Signals;
 
 /// Longest body of a request: a module.
 const BODY_BYTES_MAX: usize = 64 << 20;

@@ -16,8 +16,8 @@ use crate::args::GlobalArgs;
 use crate::commands::compile::compiler;
 use crate::commands::identity::{ClusterFolder, FIRST_OPERATOR};
 use crate::error::CliError;
-use crate::output::{Exit, log_to_stderr, print};
-use crate::signals::Signals;
+use crate::terminal::output::{Exit, log_to_stderr, print};
+use crate::terminal::signals::Signals;
 
 /// Folder in the data directory, with all keys of the cluster.
 const KEYS: &str = "keys";

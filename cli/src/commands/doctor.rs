@@ -7,9 +7,9 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::args::{DoctorArgs, GlobalArgs};
+use crate::client::topology::discover;
 use crate::error::{CliError, Slug};
-use crate::output::{Exit, print_result};
-use crate::topology::discover;
+use crate::terminal::output::{Exit, print_result};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -52,7 +52,7 @@ struct DoctorReport {
 
 pub(crate) async fn run(args: &DoctorArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
     let mut checks = checks::run_local(&args.data_dir);
-    if let Err(problem) = crate::identity::check_operator() {
+    if let Err(problem) = crate::client::identity::check_operator() {
         checks.push(Check::warn("identity", problem.message, "quorate explain not-allowed"));
     }
     if options.endpoints_given {

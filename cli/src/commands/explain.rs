@@ -3,7 +3,7 @@
 use crate::args::ExplainArgs;
 use crate::compat;
 use crate::error::{CliError, Slug};
-use crate::output::{Exit, print};
+use crate::terminal::output::{Exit, print};
 
 pub(crate) fn run(args: &ExplainArgs) -> Result<Exit, Box<CliError>> {
     let name = args.slug.trim_start_matches("error[").trim_end_matches(']');

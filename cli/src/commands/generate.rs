@@ -7,13 +7,13 @@ use quorate_schema::{Language, Precision, Schema};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::module_schema::read_schema;
 use crate::args::GlobalArgs;
-use crate::arguments::active_schema;
+use crate::client::topology::discover_members;
+use crate::commands::module::schema::read_schema;
 use crate::error::{CliError, Slug};
-use crate::local_admission::read_module;
-use crate::output::{Exit, print, print_result};
-use crate::topology::discover_members;
+use crate::module_file::admission::read_module;
+use crate::payload::by_name::active_schema;
+use crate::terminal::output::{Exit, print, print_result};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GenerateArgs {
@@ -82,7 +82,9 @@ pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result<Exi
     if !args.check {
         fs::write(out, &client)
             .map_err(|error| CliError::host(format!("cannot write {file}: {error}")))?;
-    } else if crate::input::read_text(out, 4 * client.len() as u64).ok().as_ref() != Some(&client) {
+    } else if crate::terminal::input::read_text(out, 4 * client.len() as u64).ok().as_ref()
+        != Some(&client)
+    {
         let text = format!("{file} is not the client of {} {}", schema.name, schema.version);
         return Err(CliError::new(Exit::REFUSED, Slug::ClientOutdated, text)
             .hint("run the command again without --check"));

@@ -1,24 +1,21 @@
 //! `quorate identity`: makes the keys and certificates of nodes, operators and clients.
 //! docs/security.md explains them.
 
-mod authority;
-mod cluster_folder;
-
 use std::path::Path;
 
 use quorate_node::identity::CLIENTS;
 use serde_json::json;
 
-pub(crate) use cluster_folder::ClusterFolder;
+pub(crate) use crate::keys::cluster_folder::ClusterFolder;
 
 use crate::args::GlobalArgs;
 use crate::args::identity::{
     ClientIdentityArgs, Host, IdentityCommand, IdentityFolderArgs, IdentityNameArgs,
     NewIdentityArgs, OperatorIdentityArgs,
 };
-use crate::confirm::confirm;
 use crate::error::CliError;
-use crate::output::{Exit, print_result};
+use crate::terminal::confirm::confirm;
+use crate::terminal::output::{Exit, print_result};
 
 /// Name of the first operator.
 pub(crate) const FIRST_OPERATOR: &str = "admin";

@@ -6,10 +6,10 @@ use tokio::time::Instant;
 
 use crate::args::GlobalArgs;
 use crate::args::limits::{LimitsSetArgs, format_value};
+use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
+use crate::client::topology::discover;
 use crate::error::CliError;
-use crate::leader::{LeaderClient, UnconfirmedPolicy};
-use crate::output::{Exit, print_result};
-use crate::topology::discover;
+use crate::terminal::output::{Exit, print_result};
 
 pub(crate) async fn show(options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
     let deadline = Instant::now() + options.timeout;

@@ -8,7 +8,7 @@ use clap_mangen::Man;
 
 use crate::args::{Cli, ManPagesArgs};
 use crate::error::CliError;
-use crate::output::Exit;
+use crate::terminal::output::Exit;
 
 pub(crate) fn run(args: &ManPagesArgs) -> Result<Exit, Box<CliError>> {
     let mut cli = Cli::command().disable_help_subcommand(true);

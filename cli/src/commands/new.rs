@@ -10,7 +10,7 @@ use std::path::Path;
 use crate::args::GlobalArgs;
 use crate::args::module::{NewArgs, TemplateName};
 use crate::error::{CliError, Slug};
-use crate::output::{Exit, print_result};
+use crate::terminal::output::{Exit, print_result};
 
 const README: &str = include_str!("../../templates/README.md");
 const GITIGNORE: &str = include_str!("../../templates/gitignore");

@@ -18,9 +18,9 @@ use crate::args::{GlobalArgs, ServeArgs};
 use crate::commands::compile::compiler;
 use crate::commands::config::read;
 use crate::error::{CliError, Slug};
-use crate::local_admission;
-use crate::output::Exit;
-use crate::signals::Signals;
+use crate::module_file::admission;
+use crate::terminal::output::Exit;
+use crate::terminal::signals::Signals;
 
 /// Time for blocking tasks to end after the nodes. A snapshot that is being written could take
 /// minutes.
@@ -149,7 +149,7 @@ pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> Box<Cl
         }
         StartError::Store(raft_group::Error::Genesis(unusable)) => {
             CliError::new(Exit::MODULE_REJECTED, Slug::ModuleRejected, error.to_string())
-                .hint(local_admission::hint(unusable.code))
+                .hint(admission::hint(unusable.code))
         }
         StartError::Store(raft_group::Error::Replay(fault)) if fault.poison.is_some() => {
             node_error(fault, data_dir)

@@ -10,13 +10,13 @@ use tokio::time::Instant;
 
 use crate::args::session::{SessionIdArgs, SessionListArgs, SessionNewArgs};
 use crate::args::{Format, GlobalArgs};
-use crate::confirm::confirm;
-use crate::credentials::SessionCredentials;
+use crate::client::credentials::SessionCredentials;
+use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
+use crate::client::session::Session;
+use crate::client::topology::discover;
 use crate::error::CliError;
-use crate::leader::{LeaderClient, UnconfirmedPolicy};
-use crate::output::{Exit, format_fields, format_table, one_line, print_result};
-use crate::session::Session;
-use crate::topology::discover;
+use crate::terminal::confirm::confirm;
+use crate::terminal::output::{Exit, format_fields, format_table, one_line, print_result};
 
 /// Characters that the list shows of a session's capabilities.
 const CAPABILITIES_WIDTH: usize = 40;

@@ -13,13 +13,13 @@ use tokio::time::Instant;
 use super::call::{call, open_session};
 use crate::args::session::CallArgs;
 use crate::args::{Format, GlobalArgs};
-use crate::arguments::CallKind;
-use crate::credentials::SessionCredentials;
+use crate::client::credentials::SessionCredentials;
+use crate::client::session::{Session, call_error};
+use crate::client::topology::discover;
 use crate::error::{CliError, Slug};
-use crate::output::{Exit, one_line, print, print_json};
-use crate::session::{Session, call_error};
-use crate::signals::Signals;
-use crate::topology::discover;
+use crate::payload::by_name::CallKind;
+use crate::terminal::output::{Exit, one_line, print, print_json};
+use crate::terminal::signals::Signals;
 
 #[derive(Serialize)]
 struct RequestOutput<'a> {

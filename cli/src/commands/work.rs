@@ -21,14 +21,14 @@ use tokio::time::{Instant, timeout_at};
 
 use self::job::{Job, JobOutcome, JobReport, JobRunner};
 use crate::args::{Capability, GlobalArgs, SLOTS_CAPABILITY, WorkArgs};
-use crate::arguments::active_schema;
+use crate::client::session::Session;
+use crate::client::topology::{discover, discover_members};
 use crate::compat::OldJob;
 use crate::error::{CliError, Slug};
-use crate::output::{Exit, one_line};
+use crate::payload::by_name::active_schema;
 use crate::payload::{PayloadConverter, UserPayload};
-use crate::session::Session;
-use crate::signals::Signals;
-use crate::topology::{discover, discover_members};
+use crate::terminal::output::{Exit, one_line};
+use crate::terminal::signals::Signals;
 
 /// Pause between attempts to open another session.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

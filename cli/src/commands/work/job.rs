@@ -13,7 +13,7 @@ use super::command::{self, CommandResult};
 use crate::args::Format;
 use crate::compat::OldJob;
 use crate::error::{CliError, Slug};
-use crate::output::{Exit, one_line, print, print_json};
+use crate::terminal::output::{Exit, one_line, print, print_json};
 
 /// Time for which a result waits for a leader. No session lasts longer without one.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);

@@ -1,0 +1,261 @@
+//! Requests that only the leader can serve. They follow the leader when it changes.
+
+use quorate_node::admin::{ErrorBody, ErrorCode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Duration, Instant, sleep};
+
+use crate::args::GlobalArgs;
+use crate::client::http::{self, RequestError};
+use crate::client::topology::discover_leader;
+use crate::error::{CliError, Slug};
+use crate::terminal::output::Exit;
+
+/// Pause after the first attempt. It doubles, because a request can have a whole module.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Policy for a request that the leader may have done, but did not confirm.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum UnconfirmedPolicy {
+    /// Retry: the request changes nothing that users notice.
+    Retry,
+    /// Retry, because doing the request twice has no further effect. If no attempt succeeds, the
+    /// outcome is unknown. The hint says how to find it out.
+    RetryThenUnknown(&'static str),
+    /// Report an unknown outcome, because a second attempt would get a misleading answer.
+    Unknown(&'static str),
+}
+
+/// The next step after a failed attempt.
+#[derive(Debug)]
+enum NextStep {
+    /// Retry at this admin address, which belongs to the new leader.
+    FollowLeader(String),
+    /// Find the leader again, and retry. The error is for the case that the time is over.
+    Retry(Box<CliError>),
+    Fail(Box<CliError>),
+}
+
+/// Remembers the leader between requests.
+#[derive(Debug)]
+pub(crate) struct LeaderClient<'a> {
+    options: &'a GlobalArgs,
+    deadline: Instant,
+    admin: Option<String>,
+    /// The given endpoints, and those of the members that were found last. Empty until a node has answered.
+    members: Vec<String>,
+}
+
+impl<'a> LeaderClient<'a> {
+    pub(crate) fn new(options: &'a GlobalArgs, deadline: Instant) -> Self {
+        Self { options, deadline, admin: None, members: Vec::new() }
+    }
+
+    /// Sends the next request to this admin address first.
+    pub(crate) fn at(self, admin: String) -> Self {
+        Self { admin: Some(admin), ..self }
+    }
+
+    /// Returns the admin address of the leader. Prefers one that has not `failed`.
+    async fn find(&mut self, failed: &[String]) -> Result<String, Box<CliError>> {
+        let endpoints = match &self.members[..] {
+            [] => self.options.endpoints(),
+            members => members.to_vec(),
+        };
+        let topology = discover_leader(endpoints, failed, self.deadline).await?;
+        self.members = topology.all_endpoints(self.options.endpoints());
+        topology.leader_admin().ok_or_else(|| no_leader("no node leads"))
+    }
+
+    /// Sends a request, and retries until the deadline while the leader changes. `send` gets the
+    /// admin address of the leader and the deadline.
+    ///
+    /// # Errors
+    /// The leader refused, or there is no leader, or the outcome is unknown.
+    pub(crate) async fn request<T>(
+        &mut self,
+        unconfirmed: UnconfirmedPolicy,
+        send: impl AsyncFn(String, Instant) -> Result<T, RequestError>,
+    ) -> Result<T, Box<CliError>> {
+        // If one attempt has an unknown outcome, so has the whole request.
+        let mut unknown: Option<Box<CliError>> = None;
+        let mut pause = RETRY_PAUSE;
+        let mut failed = Vec::new();
+        loop {
+            let admin = match self.admin.take() {
+                Some(admin) => Ok(admin),
+                None => self.find(&failed).await,
+            };
+            let next = match admin {
+                // If no node has ever answered, the endpoints are probably wrong.
+                Err(error) if self.members.is_empty() => return Err(unknown.unwrap_or(error)),
+                Err(error) => NextStep::Retry(error),
+                Ok(admin) => match send(admin.clone(), self.deadline).await {
+                    Ok(answer) => {
+                        self.admin = Some(admin);
+                        return Ok(answer);
+                    }
+                    Err(error) => {
+                        let next = next_step(&admin, error, unconfirmed);
+                        failed = vec![admin];
+                        next
+                    }
+                },
+            };
+            match next {
+                NextStep::FollowLeader(admin) => self.admin = Some(admin),
+                NextStep::Fail(error) => {
+                    return Err(match unknown {
+                        // An earlier attempt may have activated the module, and someone else may
+                        // have replaced it since.
+                        Some(unknown) if error.slug() == Slug::ModuleSuperseded => {
+                            unknown.and(*error)
+                        }
+                        _ => error,
+                    });
+                }
+                NextStep::Retry(error) => {
+                    if error.slug() == Slug::OutcomeUnknown {
+                        unknown = Some(error.clone());
+                    }
+                    if Instant::now() + pause >= self.deadline {
+                        return Err(unknown.unwrap_or(error));
+                    }
+                }
+            }
+            sleep(pause).await;
+            pause = (2 * pause).min(RETRY_PAUSE_MAX);
+        }
+    }
+
+    /// Sends `body` as JSON. See [`LeaderClient::request`].
+    pub(crate) async fn post<T: DeserializeOwned>(
+        &mut self,
+        path: &str,
+        body: &impl Serialize,
+        unconfirmed: UnconfirmedPolicy,
+    ) -> Result<T, Box<CliError>> {
+        let post = async |admin: String, deadline| http::post(&admin, path, body, deadline).await;
+        self.request(unconfirmed, post).await
+    }
+}
+
+fn next_step(admin: &str, error: RequestError, unconfirmed: UnconfirmedPolicy) -> NextStep {
+    match error {
+        RequestError::NotSent(why) => NextStep::Retry(unreachable(admin, &why)),
+        RequestError::NoAnswer(why) => after_unconfirmed(unreachable(admin, &why), unconfirmed),
+        RequestError::Refused(_, error) => after_refusal(error, unconfirmed),
+    }
+}
+
+fn after_refusal(mut error: ErrorBody, unconfirmed: UnconfirmedPolicy) -> NextStep {
+    use ErrorCode::*;
+    match (error.known_code(), error.leader.take()) {
+        (Some(NotLeader), Some(leader)) => NextStep::FollowLeader(leader),
+        (Some(NotLeader), None) => NextStep::Retry(no_leader(&error.message)),
+        (Some(OutcomeUnknown | Timeout), _) => after_unconfirmed(
+            CliError::new(Exit::UNREACHABLE, Slug::Unreachable, error.message),
+            unconfirmed,
+        ),
+        (Some(Busy | NotRunning | Migrating), _) => NextStep::Retry(error.into()),
+        _ => NextStep::Fail(error.into()),
+    }
+}
+
+fn after_unconfirmed(error: Box<CliError>, unconfirmed: UnconfirmedPolicy) -> NextStep {
+    let unknown =
+        |hint| CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, error.message()).hint(hint);
+    match unconfirmed {
+        UnconfirmedPolicy::Retry => NextStep::Retry(error),
+        UnconfirmedPolicy::RetryThenUnknown(hint) => NextStep::Retry(unknown(hint)),
+        UnconfirmedPolicy::Unknown(hint) => NextStep::Fail(unknown(hint)),
+    }
+}
+
+fn unreachable(admin: &str, why: &str) -> Box<CliError> {
+    let text = format!("the leader does not answer at {admin}: {why}");
+    CliError::new(Exit::UNREACHABLE, Slug::Unreachable, text)
+}
+
+fn no_leader(text: &str) -> Box<CliError> {
+    CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text)
+        .hint("a majority of the nodes must run and reach each other: see `quorate cluster status`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(code: &str, leader: Option<&str>) -> ErrorBody {
+        ErrorBody {
+            code: code.to_owned(),
+            message: code.to_owned(),
+            hint: None,
+            leader: leader.map(str::to_owned),
+        }
+    }
+
+    fn retried(next: NextStep) -> Option<Slug> {
+        match next {
+            NextStep::Retry(error) => Some(error.slug()),
+            NextStep::FollowLeader(_) | NextStep::Fail(_) => None,
+        }
+    }
+
+    fn failed(next: NextStep) -> Option<(Exit, Slug)> {
+        match next {
+            NextStep::Fail(error) => Some((error.exit(), error.slug())),
+            NextStep::FollowLeader(_) | NextStep::Retry(_) => None,
+        }
+    }
+
+    #[test]
+    fn request_follows_the_leader() {
+        let next = after_refusal(refusal("not-leader", Some("n2:3")), UnconfirmedPolicy::Retry);
+        assert!(matches!(next, NextStep::FollowLeader(admin) if admin == "n2:3"));
+        for (code, slug) in [
+            ("not-leader", Slug::NoLeader),
+            ("busy", Slug::NotApplied),
+            ("not-running", Slug::NotApplied),
+            ("migrating", Slug::NotApplied),
+        ] {
+            let next = after_refusal(refusal(code, None), UnconfirmedPolicy::Unknown(""));
+            assert_eq!(retried(next), Some(slug), "{code}");
+        }
+    }
+
+    #[test]
+    fn final_refusal_keeps_its_slug() {
+        for (code, exit, slug) in [
+            ("module-name", Exit::REFUSED, Slug::ModuleName),
+            ("module-rejected", Exit::MODULE_REJECTED, Slug::ModuleRejected),
+            ("no-session", Exit::REFUSED, Slug::NoSession),
+            ("session-continued", Exit::REFUSED, Slug::NotApplied),
+            ("limit-unknown", Exit::REFUSED, Slug::LimitsRefused),
+            ("of-a-later-release", Exit::UNKNOWN, Slug::NodeError),
+        ] {
+            let next = after_refusal(refusal(code, None), UnconfirmedPolicy::Retry);
+            assert_eq!(failed(next), Some((exit, slug)), "{code}");
+        }
+    }
+
+    #[test]
+    fn unconfirmed_request_is_not_reported_as_undone() {
+        let timeout = refusal("timeout", None);
+        for error in [
+            RequestError::NoAnswer("reset".to_owned()),
+            RequestError::Refused(hyper::StatusCode::SERVICE_UNAVAILABLE, timeout),
+        ] {
+            let next = |unconfirmed| next_step("n1:3", error.clone(), unconfirmed);
+            assert_eq!(retried(next(UnconfirmedPolicy::Retry)), Some(Slug::Unreachable));
+            let retry = UnconfirmedPolicy::RetryThenUnknown("");
+            assert_eq!(retried(next(retry)), Some(Slug::OutcomeUnknown));
+            let unknown = Some((Exit::UNKNOWN, Slug::OutcomeUnknown));
+            assert_eq!(failed(next(UnconfirmedPolicy::Unknown(""))), unknown);
+        }
+        let not_sent = RequestError::NotSent("refused".to_owned());
+        let next = next_step("n1:3", not_sent, UnconfirmedPolicy::Unknown(""));
+        assert_eq!(retried(next), Some(Slug::Unreachable));
+    }
+}

@@ -1,0 +1,131 @@
+//! `quorate module inspect`: shows the manifest, memory, exports and imports of a module. The
+//! module need not be admissible.
+
+use std::fmt::Write as _;
+
+use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
+use quorate_core::stored_modules::hash_of;
+use quorate_engine::{Config, Engine, ModuleItem};
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use crate::args::GlobalArgs;
+use crate::args::module::ModuleInspectArgs;
+use crate::error::CliError;
+use crate::module_file::admission::{read_module, rejected};
+use crate::terminal::output::{Exit, print_result};
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct InspectionOutput {
+    path: String,
+    bytes: usize,
+    sha256: String,
+    /// Null if a node would admit the module.
+    rejected: Option<RejectionOutput>,
+    functions: usize,
+    memory_bytes: u64,
+    memory_bytes_max: Option<u64>,
+    stack_bytes: Option<u32>,
+    data_bytes: u64,
+    exports: Vec<ItemOutput>,
+    imports: Vec<ItemOutput>,
+    /// Unchanged, if it is JSON.
+    manifest: Option<Box<RawValue>>,
+}
+
+#[derive(Debug, Serialize)]
+struct RejectionOutput {
+    rule: &'static str,
+    reason: String,
+}
+
+/// An export or import.
+#[derive(Debug, Serialize)]
+struct ItemOutput {
+    name: String,
+    #[serde(rename = "type")]
+    ty: String,
+}
+
+pub(crate) fn run(args: &ModuleInspectArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+    let path = args.file.display().to_string();
+    let code = read_module(&args.file)?;
+    let inspection = quorate_engine::inspect(&code)
+        .map_err(|why| rejected(why.code, format!("{path}: {}", why.detail)))?;
+    let engine = Engine::new(Config::default())
+        .map_err(|fault| CliError::host(format!("cannot check the module: {fault}")))?;
+    let (manifest, rejected) = match engine.check(&code, &ModuleLimits::default()) {
+        Ok(manifest) => (Some(manifest), None),
+        Err(ModuleRejection { code, detail }) => {
+            (None, Some(RejectionOutput { rule: code, reason: detail }))
+        }
+    };
+    let items = |items: Vec<ModuleItem>| {
+        items.into_iter().map(|ModuleItem { name, ty }| ItemOutput { name, ty }).collect()
+    };
+    let output = InspectionOutput {
+        path,
+        bytes: code.len(),
+        sha256: hash_of(&code).to_string(),
+        rejected,
+        functions: inspection.functions,
+        memory_bytes: inspection.memory_bytes,
+        memory_bytes_max: inspection.memory_bytes_max,
+        stack_bytes: inspection.shadow_stack_bytes,
+        data_bytes: inspection.data_bytes,
+        exports: items(inspection.exports),
+        imports: items(inspection.imports),
+        manifest: inspection.manifest.and_then(|json| serde_json::from_slice(&json).ok()),
+    };
+    print_result(&output, |output| output.text(manifest.as_ref()), options)
+}
+
+impl InspectionOutput {
+    fn text(&self, manifest: Option<&Manifest>) -> String {
+        let mut text = format!("{}\n", self.path);
+        let mut line = |label: &str, value: String| {
+            // Writing to a string cannot fail.
+            let _ = writeln!(text, "  {label:<17}{value}");
+        };
+        line("size", format!("{} bytes", self.bytes));
+        line("sha256", self.sha256.clone());
+        line(
+            "verdict",
+            match &self.rejected {
+                None => "admitted".to_owned(),
+                Some(RejectionOutput { rule, reason }) => format!("rejected: {reason} ({rule})"),
+            },
+        );
+        if let Some(manifest) = manifest {
+            line("name", manifest.name.clone());
+            line("version", manifest.version.clone());
+            line("state version", manifest.state_version.to_string());
+            line("migrates from", format_versions(&manifest.migrates_from));
+            line("migrates down to", format_versions(&manifest.migrates_down_to));
+            line("codec", manifest.codec.clone());
+        }
+        let max = match self.memory_bytes_max {
+            Some(bytes) => format!("at most {bytes}"),
+            None => "no maximum".to_owned(),
+        };
+        line("memory", format!("{} bytes, {max}", self.memory_bytes));
+        let stack = self.stack_bytes.map(|bytes| format!("{bytes} bytes"));
+        line("stack", stack.unwrap_or_else(|| "unknown".to_owned()));
+        line("data", format!("{} bytes", self.data_bytes));
+        line("functions", self.functions.to_string());
+        for (label, items) in [("export", &self.exports), ("import", &self.imports)] {
+            for ItemOutput { name, ty } in items {
+                line(label, format!("{name} {ty}"));
+            }
+        }
+        text
+    }
+}
+
+fn format_versions(versions: &[u32]) -> String {
+    if versions.is_empty() {
+        return "none".to_owned();
+    }
+    versions.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
+}

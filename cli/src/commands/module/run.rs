@@ -1,0 +1,86 @@
+//! `quorate module run`: tests a module with a script, in the simulator.
+
+use std::path::Path;
+
+use quorate_sim::script::{self, StepReport};
+use quorate_sim::{Sim, SimMachine, Untyped};
+use serde::Serialize;
+
+use crate::args::module::ModuleRunArgs;
+use crate::args::{Format, GlobalArgs};
+use crate::error::{CliError, Slug};
+use crate::module_file::admission::{read_module, start_error};
+use crate::terminal::input::read_text;
+use crate::terminal::output::{Exit, log_to_stderr, print, print_json, print_result};
+
+const SCRIPT_BYTES_MAX: u64 = 256 << 20;
+
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct StepOutput<'a> {
+    line: usize,
+    step: &'a str,
+    outcome: &'a str,
+    fuel: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct ScriptOutput {
+    steps: usize,
+    calls: String,
+    most_fuel: String,
+    hash: String,
+}
+
+pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+    log_to_stderr(options);
+    let script = read_text(&args.script, SCRIPT_BYTES_MAX)?;
+    let code = read_module(&args.file)?;
+    let mut machine = match &args.snapshot {
+        None => Sim::code(&code).map(Sim::into_machine),
+        Some(snapshot) => upgraded_snapshot(snapshot, &code),
+    }
+    .map_err(|error| start_error(&args.file, error))?;
+    // For standard input (`-`), the parent is the current directory.
+    let directory = args.script.parent().unwrap_or_else(|| Path::new(""));
+    let mut printed = Ok(());
+    let report = script::run(&mut machine, &script, directory, &mut |step| {
+        if printed.is_ok() {
+            printed = print_step(step, options.output);
+        }
+    });
+    printed?;
+    let report = report
+        .map_err(|error| CliError::new(Exit::REFUSED, Slug::ScriptFailed, error.to_string()))?;
+    let hash = machine.hash().map_err(|problem| CliError::host(problem.to_string()))?;
+    let output = ScriptOutput {
+        steps: report.steps,
+        calls: report.calls.to_string(),
+        most_fuel: machine.fuel().most.to_string(),
+        hash: quorate_node::admin::hex(&hash),
+    };
+    let text = |ScriptOutput { steps, calls, most_fuel, .. }: &ScriptOutput| {
+        format!("ok: {steps} steps, {calls} calls, at most {most_fuel} fuel in an operation")
+    };
+    print_result(&output, text, options)
+}
+
+fn upgraded_snapshot(snapshot: &Path, code: &[u8]) -> Result<SimMachine, quorate_sim::StartError> {
+    let mut machine = Sim::from_snapshot::<Untyped>(snapshot)?.into_machine();
+    machine.upgrade(code, &[])?;
+    Ok(machine)
+}
+
+fn print_step(step: &StepReport, format: Format) -> Result<(), Box<CliError>> {
+    match format {
+        Format::Text if step.outcome.is_empty() => Ok(()),
+        Format::Text => print(&format!("{:>4} {:11} {}", step.line, step.step, step.outcome)),
+        Format::Json => print_json(&StepOutput {
+            line: step.line,
+            step: step.step,
+            outcome: &step.outcome,
+            fuel: step.fuel.to_string(),
+        }),
+    }
+}

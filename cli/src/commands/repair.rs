@@ -1,0 +1,4 @@
+//! `quorate repair` and its subcommands.
+
+pub(crate) mod quorum;
+pub(crate) mod skip;

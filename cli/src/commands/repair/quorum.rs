@@ -1,0 +1,89 @@
+//! `quorate repair quorum`: begins a new cluster with one node, after the majority was lost.
+
+use std::sync::Arc;
+
+use quorate_node::admin::hex;
+use quorate_node::error_chain::ErrorChain;
+use quorate_node::node::fork::{ForkError, Survivor};
+use serde::Serialize;
+
+use crate::args::{ConfigSourceArgs, Format, GlobalArgs};
+use crate::commands::config::read;
+use crate::commands::repair::skip::open_data_dir;
+use crate::commands::serve::driver;
+use crate::error::{CliError, Slug};
+use crate::terminal::confirm::confirm;
+use crate::terminal::output::{Exit, format_fields, print, print_result};
+
+const ADVICE: &str = "
+Compare the end of the log on all nodes that are left. Continue with the node that has the greatest
+term, or the greatest entry if the terms are equal. It keeps its whole log. Commands that only lost
+nodes have are gone, even if they were acknowledged.";
+/// With an even number of voters, every majority includes a voter of each half.
+const ADVICE_FOR_EVEN: &str = " If exactly half of the voters are left, no acknowledged\ncommand is lost, because every majority included one of them.";
+
+/// Printed when a new cluster has begun on a stopped node.
+pub(crate) const NEXT_STEPS: &str =
+    "start this node, and then add others: `quorate cluster token` shows how";
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct SurvivorOutput {
+    node_id: String,
+    cluster_id: String,
+    voters: Vec<String>,
+    sessions: u64,
+    last_log_term: String,
+    last_log_index: String,
+    committed_index: String,
+}
+
+pub(crate) async fn run(
+    source: &ConfigSourceArgs,
+    options: &GlobalArgs,
+) -> Result<Exit, Box<CliError>> {
+    let data_dir = read(source, None)?.config.node.data_dir;
+    let disk = Arc::new(open_data_dir(&data_dir, Slug::RecoveryRefused)?);
+    let survivor = Survivor::inspect(disk, driver()?).await;
+    let survivor = survivor.map_err(|error| refused(&error))?;
+    let output = SurvivorOutput {
+        node_id: survivor.node.to_string(),
+        cluster_id: hex(&survivor.cluster),
+        voters: survivor.voters.iter().map(u64::to_string).collect(),
+        sessions: survivor.sessions,
+        last_log_term: survivor.last.term.to_string(),
+        last_log_index: survivor.last.index.to_string(),
+        committed_index: survivor.committed.to_string(),
+    };
+    print_result(&output, SurvivorOutput::text, options)?;
+    let action = "this makes the node the only member of a new cluster, and ends all sessions. The \
+                  data of the other nodes cannot be used any more";
+    confirm(action, options)?;
+    survivor.begin_cluster().await.map_err(|error| refused(&error))?;
+    if options.output == Format::Text {
+        print(NEXT_STEPS)?;
+    }
+    Ok(Exit::OK)
+}
+
+impl SurvivorOutput {
+    fn text(&self) -> String {
+        let fields = format_fields(&[
+            ("node", self.node_id.clone()),
+            ("cluster", self.cluster_id.clone()),
+            ("voters", self.voters.join(", ")),
+            ("sessions", self.sessions.to_string()),
+            (
+                "end of the log",
+                format!("term {}, entry {}", self.last_log_term, self.last_log_index),
+            ),
+            ("committed", format!("up to entry {}", self.committed_index)),
+        ]);
+        let is_even = self.voters.len().is_multiple_of(2);
+        format!("{fields}\n{ADVICE}{}", if is_even { ADVICE_FOR_EVEN } else { "" })
+    }
+}
+
+fn refused(error: &ForkError) -> Box<CliError> {
+    CliError::new(Exit::REFUSED, Slug::RecoveryRefused, ErrorChain(error).to_string())
+}

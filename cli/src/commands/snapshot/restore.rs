@@ -1,0 +1,149 @@
+//! `quorate snapshot restore`: begins a new cluster with a snapshot.
+
+use std::error::Error;
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource, checked_payload};
+use quorate_node::admin::hex;
+use quorate_node::error_chain::ErrorChain;
+use quorate_node::node::fork::{self, ForkError};
+use quorate_storage::file_disk::FileDisk;
+use serde::Serialize;
+
+use crate::args::{GlobalArgs, SnapshotRestoreArgs};
+use crate::commands::config::read;
+use crate::commands::repair::quorum::NEXT_STEPS;
+use crate::commands::serve::driver;
+use crate::error::{CliError, Slug};
+use crate::terminal::input;
+use crate::terminal::output::{Exit, print_result};
+use crate::terminal::progress::Progress;
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct RestoreOutput {
+    data_dir: String,
+    /// The cluster that wrote the snapshot.
+    old_cluster_id: String,
+    /// The last entry in the snapshot.
+    index: String,
+    /// Time of that entry.
+    time: String,
+    /// Name and version of the active module.
+    module: Option<String>,
+    ended_sessions: u64,
+}
+
+pub(crate) async fn run(
+    args: &SnapshotRestoreArgs,
+    options: &GlobalArgs,
+) -> Result<Exit, Box<CliError>> {
+    let config = read(&args.source, None)?.config;
+    let data_dir = &config.node.data_dir;
+    let file = input::name(&args.file);
+    let refused = |slug, error: &dyn Error| {
+        let text = format!("cannot restore {file}: {}", ErrorChain(error));
+        CliError::new(Exit::REFUSED, slug, text)
+    };
+    if config.cluster.peers.0.len() > 1 {
+        let text = format!("cannot restore {file}: [cluster.peers] has more than one node");
+        return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(
+            "restore on one server only, and leave only this server in [cluster.peers]. Then add the \
+             others with `quorate cluster token`",
+        ));
+    }
+    let disk = FileDisk::open(data_dir);
+    let disk = disk.map_err(|error| refused(Slug::RecoveryRefused, &error))?;
+    let data_dir = data_dir.display().to_string();
+    let failed = |error| match error {
+        ForkError::NotEmpty => refused(Slug::DirectoryNotEmpty, &error)
+            .hint(format!("restore it to an empty directory, or empty {data_dir}")),
+        _ => refused(Slug::RecoveryRefused, &error),
+    };
+    // Mark the directory first. Whatever fails afterwards, no empty cluster starts there.
+    fork::begin_restore(&disk).map_err(failed)?;
+    let snapshot = input::open(&args.file).and_then(SnapshotStream::new);
+    let snapshot =
+        snapshot.map_err(|error| CliError::input(format!("cannot read {file}: {error}")))?;
+    if let Some((problem, hint)) = snapshot.problem() {
+        let text = format!("cannot restore {file}: {problem}");
+        return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(hint));
+    }
+    let progress = Progress::new(options);
+    progress.begin(0, "restoring the snapshot");
+    let node = config.node_id().unwrap_or(1);
+    let restored = fork::restore(Arc::new(disk), &driver()?, node, snapshot).await;
+    progress.end();
+    let restored = restored.map_err(failed)?;
+    let output = RestoreOutput {
+        data_dir,
+        old_cluster_id: hex(&restored.cluster),
+        index: restored.index.to_string(),
+        time: restored.time,
+        module: restored.module.map(|module| format!("{} {}", module.name, module.version)),
+        ended_sessions: restored.sessions,
+    };
+    print_result(&output, RestoreOutput::text, options)
+}
+
+/// The first bytes of compressed files, and the program that made them.
+const COMPRESSORS: [(&[u8], &str); 4] =
+    [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
+
+/// A snapshot that is read once, from its start to its end, so that it can come from a pipe.
+struct SnapshotStream {
+    reader: Box<dyn Read>,
+    next_chunk: Vec<u8>,
+}
+
+impl SnapshotStream {
+    fn new(reader: Box<dyn Read>) -> io::Result<Self> {
+        let mut stream = Self { reader, next_chunk: Vec::new() };
+        stream.advance()?;
+        Ok(stream)
+    }
+
+    /// Returns the next chunk, and reads the one after it.
+    fn advance(&mut self) -> io::Result<Vec<u8>> {
+        let mut chunk = Vec::new();
+        self.reader.by_ref().take(CHUNK_BYTES_MAX as u64).read_to_end(&mut chunk)?;
+        Ok(std::mem::replace(&mut self.next_chunk, chunk))
+    }
+
+    /// Returns the problem and a hint if the first chunk is not that of a snapshot.
+    fn problem(&self) -> Option<(String, String)> {
+        let chunk = &self.next_chunk;
+        if checked_payload(0, chunk).is_some() {
+            return None;
+        }
+        if let Some((_, program)) = COMPRESSORS.iter().find(|(magic, _)| chunk.starts_with(magic)) {
+            let hint =
+                format!("run `{program} -dc FILE | quorate snapshot restore - --config ...`");
+            return Some((format!("it is compressed with {program}"), hint));
+        }
+        let problem =
+            if chunk.is_empty() { "it is empty" } else { "it is damaged, or is not a snapshot" };
+        Some((problem.to_owned(), "`quorate snapshot save` writes a snapshot".to_owned()))
+    }
+}
+
+impl SnapshotSource for SnapshotStream {
+    /// A restore asks for each chunk once, in order. The hash of a chunk covers its number.
+    fn chunk(&mut self, _number: u64) -> io::Result<Option<Vec<u8>>> {
+        Ok(Some(self.advance()?).filter(|chunk| !chunk.is_empty()))
+    }
+}
+
+impl RestoreOutput {
+    fn text(&self) -> String {
+        let Self { data_dir, old_cluster_id, index, time, module, ended_sessions } = self;
+        let module = module.as_deref().unwrap_or("no module");
+        format!(
+            "restored to {data_dir}\n\
+             from cluster {old_cluster_id}, entry {index} of {time}, {module}\n\
+             This is a new cluster. The {ended_sessions} sessions of the old one end here.\n\
+             {NEXT_STEPS}"
+        )
+    }
+}

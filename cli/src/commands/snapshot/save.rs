@@ -1,0 +1,220 @@
+//! `quorate snapshot save`: saves the data of a node to a file.
+
+mod target;
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use quorate_core::snapshot::checked_payload;
+use quorate_node::admin::{ErrorBody, ErrorCode, SnapshotInfo, Status};
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use crate::args::{Format, GlobalArgs, SnapshotSaveArgs};
+use crate::client::http::{self, NodeError, RequestError};
+use crate::client::survey::Survey;
+use crate::error::{CliError, Slug};
+use crate::terminal::output::{Exit, print_result};
+use crate::terminal::progress::Progress;
+use crate::terminal::signals::Signals;
+use target::Target;
+
+/// Time limit for one response of the node that writes the snapshot.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause between two questions whether the snapshot is written.
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+/// Pause before the nodes are asked again while none leads.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct SnapshotOutput {
+    file: String,
+    node_id: String,
+    index: String,
+    term: String,
+    /// Unknown for a stream, which cannot be read again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keys: Option<u64>,
+    bytes: u64,
+    stale: bool,
+}
+
+impl SnapshotOutput {
+    fn text(&self) -> String {
+        let Self { file, node_id, index, keys, bytes, .. } = self;
+        let keys = keys.map(|keys| format!("{keys} keys, ")).unwrap_or_default();
+        format!("{file}: node {node_id} as of entry {index}, {keys}{bytes} bytes")
+    }
+}
+
+pub(crate) async fn run(
+    args: &SnapshotSaveArgs,
+    options: &GlobalArgs,
+) -> Result<Exit, Box<CliError>> {
+    let target = Target::open(&args.file, options)?;
+    let download = Download { args, target, progress: Progress::new(options) };
+    let mut signals = Signals::new()?;
+    let saved = tokio::select! {
+        saved = download.run(options) => saved?,
+        // The temporary file is deleted.
+        exit = signals.next() => return Ok(exit),
+    };
+    download.progress.end();
+    if args.stale {
+        tracing::warn!("the snapshot may lack acknowledged commands, because of --stale");
+    }
+    match (download.target.is_stream(), options.output) {
+        (false, _) => return print_result(&saved, SnapshotOutput::text, options),
+        (true, Format::Text) => eprintln!("{}", saved.text()),
+        (true, Format::Json) => eprintln!("{}", serde_json::json!(saved)),
+    }
+    Ok(Exit::OK)
+}
+
+struct Download<'a> {
+    args: &'a SnapshotSaveArgs,
+    target: Target,
+    progress: Progress,
+}
+
+impl Download<'_> {
+    /// Waits for a leader, as a query does.
+    async fn run(&self, options: &GlobalArgs) -> Result<SnapshotOutput, Box<CliError>> {
+        let deadline = Instant::now() + options.timeout;
+        loop {
+            let survey = Survey::take(options, http::share_of_time(deadline, 3)).await?;
+            match self.ask_nodes(survey, deadline).await {
+                Err(error) if error.slug() == Slug::NoLeader && !self.args.stale => {
+                    if Instant::now() + 4 * RETRY_PAUSE >= deadline {
+                        return Err(error
+                            .hint("if the majority is lost, --stale saves the data that is left"));
+                    }
+                    sleep(RETRY_PAUSE).await;
+                }
+                saved => return saved,
+            }
+        }
+    }
+
+    /// Asks the leader first, and then the nodes with the newest data.
+    async fn ask_nodes(
+        &self,
+        mut survey: Survey,
+        deadline: Instant,
+    ) -> Result<SnapshotOutput, Box<CliError>> {
+        if let Some(text) = survey.different_clusters() {
+            return Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, text)
+                .hint("stop the nodes of the wrong cluster, or leave them out of --endpoints"));
+        }
+        let rank =
+            |it: &Status| (it.health.is_some() && it.leader == Some(it.node_id), it.applied_index);
+        survey.nodes.sort_by_key(|node| Reverse(node.status.as_ref().ok().map(rank)));
+        let admins: Vec<String> =
+            survey.nodes.iter().map(|node| node.member.admin.clone()).collect();
+        let save = async |admin: &str, deadline| {
+            let node = survey.nodes.iter().find(|node| node.member.admin == admin);
+            let status = node.expect("the address is from the survey").status.as_ref();
+            if status.map_err(Clone::clone)?.health.is_none() && !self.args.stale {
+                confirm_old_node(admin, deadline).await?;
+            }
+            self.save(admin, deadline).await
+        };
+        http::first_answer(&admins, deadline, http::ADMIN_HINT, save).await
+    }
+
+    /// Saves the snapshot of one node. The node must begin before the deadline. Then it may take as long
+    /// as it needs.
+    async fn save(&self, admin: &str, deadline: Instant) -> Result<SnapshotOutput, NodeError> {
+        let mut writer = self.target.writer()?;
+        self.progress.begin(0, "waiting for the node to write the snapshot");
+        let path = if self.args.stale { "/v1/snapshots?stale=true" } else { "/v1/snapshots" };
+        let snapshot: SnapshotInfo =
+            http::post(admin, path, &(), deadline).await.map_err(try_next)?;
+        let path = format!("/v1/snapshots/{}", snapshot.id);
+        let downloaded = async {
+            let chunks = wait_until_written(admin, &path, snapshot.chunks).await?;
+            self.progress.begin(chunks, "downloading the snapshot");
+            for number in 0..chunks {
+                let chunk_path = format!("{path}/{number}");
+                let chunk = http::get_bytes(admin, &chunk_path, response_deadline()).await;
+                let chunk = chunk.map_err(try_next)?;
+                if checked_payload(number, &chunk).is_none() {
+                    return Err(NodeError::TryNext(format!("chunk {number} is damaged")));
+                }
+                writer.write(chunk).await?;
+                self.progress.set_position(number + 1);
+            }
+            Ok(())
+        }
+        .await;
+        // If this fails, the node deletes the snapshot a minute later.
+        let _ = http::delete(admin, &path, response_deadline()).await;
+        downloaded.map_err(|error| writer.abandon(error))?;
+        let (keys, bytes) = writer.finish().await?;
+        Ok(SnapshotOutput {
+            file: self.args.file.display().to_string(),
+            node_id: snapshot.node_id.to_string(),
+            index: snapshot.index.to_string(),
+            term: snapshot.term.to_string(),
+            keys,
+            bytes,
+            stale: self.args.stale,
+        })
+    }
+}
+
+/// Lets a majority confirm a node of 386b63d as the leader. Such a node does not ask by itself before a
+/// snapshot, but before it lists the members.
+async fn confirm_old_node(admin: &str, deadline: Instant) -> Result<(), NodeError> {
+    match http::get_bytes(admin, "/v1/members", deadline).await {
+        Err(RequestError::Refused(_, error)) if crate::error::is_too_old(&error) => {
+            let text = "the node is too old to confirm that its data is current";
+            Err(NodeError::Final(
+                CliError::new(Exit::REFUSED, Slug::NodeTooOld, text).hint("add --stale"),
+            ))
+        }
+        // Such a node waits for its majority.
+        Err(RequestError::NoAnswer(why)) => Err(NodeError::Refused(ErrorBody {
+            code: Slug::NoLeader.text().to_owned(),
+            message: format!("no majority confirms that its data is current: {why}"),
+            hint: None,
+            leader: None,
+        })),
+        listed => listed.map(drop).map_err(try_next),
+    }
+}
+
+/// Returns the number of chunks.
+async fn wait_until_written(
+    admin: &str,
+    path: &str,
+    mut chunks: Option<u64>,
+) -> Result<u64, NodeError> {
+    loop {
+        if let Some(chunks) = chunks {
+            return Ok(chunks);
+        }
+        sleep(POLL_PAUSE).await;
+        let snapshot = http::get::<SnapshotInfo>(admin, path, response_deadline()).await;
+        chunks = snapshot.map_err(try_next)?.chunks;
+    }
+}
+
+fn response_deadline() -> Instant {
+    Instant::now() + RESPONSE_TIMEOUT
+}
+
+/// Lets the caller try the next node after any error. If every node says that it does not lead, the
+/// cluster has no leader.
+fn try_next(error: RequestError) -> NodeError {
+    match error {
+        RequestError::Refused(_, mut error) => {
+            if error.known_code() == Some(ErrorCode::NotLeader) {
+                Slug::NoLeader.text().clone_into(&mut error.code);
+            }
+            NodeError::Refused(error)
+        }
+        error => NodeError::TryNext(error.to_string()),
+    }
+}

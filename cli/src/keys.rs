@@ -1,0 +1,4 @@
+//! Generates the keys, certificates and configuration files of a cluster.
+
+pub(crate) mod authority;
+pub(crate) mod cluster_folder;

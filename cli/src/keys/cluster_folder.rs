@@ -1,0 +1,271 @@
+//! The folder with all keys of a cluster, from `quorate identity new`.
+
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use quorate_node::identity::{AUTHORITIES, CERTIFICATE, CLIENTS, CURVE_KEYS, FILE_BYTES_MAX, KEY};
+use quorate_raft::network::tls::{node_name, node_names};
+use quorate_zmtp::curve::SecretKey;
+
+use super::authority::{Authority, generate_key};
+use crate::client::identity::read_tls;
+use crate::error::{CliError, Slug};
+use crate::terminal::input::read_text;
+use crate::terminal::output::Exit;
+
+const CLIENTS_HEADER: &str = "# A client for each line: name, public key, and what it may send.\n";
+
+/// Keys of a client, as a ZeroMQ socket needs them.
+#[derive(Debug, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) struct ClientKeys {
+    /// Public key of the cluster.
+    pub(crate) server_key: String,
+    pub(crate) public_key: String,
+    pub(crate) secret_key: String,
+}
+
+pub(crate) struct ClusterFolder {
+    path: PathBuf,
+    authority: Authority,
+}
+
+impl ClusterFolder {
+    /// Creates the folder with the keys of a new cluster, but without nodes, operators and clients.
+    pub(crate) fn create(path: &Path) -> Result<Self, Box<CliError>> {
+        create_folder(path)?;
+        let key = generate_key()?;
+        let authority = Authority::from_key(&key)?;
+        let cluster_key = SecretKey::generate();
+        create_file(&path.join("ca.key"), &key)?;
+        create_file(&path.join(AUTHORITIES), &authority.certificate()?)?;
+        create_file(&path.join(CURVE_KEYS), &format!("{cluster_key}\n"))?;
+        create_file(&path.join("cluster.pub"), &format!("{}\n", cluster_key.public_key()))?;
+        create_file(&path.join(CLIENTS), CLIENTS_HEADER)?;
+        Ok(Self { path: path.to_owned(), authority })
+    }
+
+    pub(crate) fn open(path: &Path) -> Result<Self, Box<CliError>> {
+        let file = path.join("ca.key");
+        let key = read_text(&file, FILE_BYTES_MAX)
+            .map_err(|error| error.hint("name the folder that `quorate identity new` has made"))?;
+        let authority = Authority::from_key(&key)
+            .map_err(|error| CliError::input(format!("{}: {error}", file.display())))?;
+        Ok(Self { path: path.to_owned(), authority })
+    }
+
+    /// Creates the folder of a node, with its identity and perhaps its configuration. Returns the
+    /// folder.
+    pub(crate) fn add_node(
+        &self,
+        id: u64,
+        host: &str,
+        config: Option<&str>,
+    ) -> Result<PathBuf, Box<CliError>> {
+        let folder = self.path.join(node_name(id));
+        self.create_certified(&folder, &node_names(id, host))?;
+        self.copy(&[CURVE_KEYS, CLIENTS], &folder)?;
+        if let Some(config) = config {
+            create_file(&folder.join("quorate.toml"), config)?;
+        }
+        Ok(folder)
+    }
+
+    pub(crate) fn add_operator(&self, name: &str, is_viewer: bool) -> Result<(), Box<CliError>> {
+        let folder = self.path.join(name);
+        let role = if is_viewer { "viewer" } else { "admin" };
+        self.check_new_client(name)?;
+        self.create_certified(&folder, &[format!("{name}.{role}")])?;
+        self.add_client_key(name, is_viewer).map(drop)
+    }
+
+    pub(crate) fn add_client(
+        &self,
+        name: &str,
+        is_query_only: bool,
+    ) -> Result<ClientKeys, Box<CliError>> {
+        self.check_new_client(name)?;
+        create_folder(&self.path.join(name))?;
+        self.add_client_key(name, is_query_only)
+    }
+
+    /// Deletes a client or operator from the list of each node. Its folder stays, so that nobody
+    /// else gets the name.
+    pub(crate) fn remove_client(&self, name: &str) -> Result<(), Box<CliError>> {
+        if !self.has_client(name)? {
+            let text = format!("{} has no {name}", self.path.join(CLIENTS).display());
+            return Err(CliError::input(text).hint("the file lists all clients and operators"));
+        }
+        self.edit_clients(|clients| {
+            let lines = clients.split_inclusive('\n');
+            lines.filter(|line| client_name(line) != Some(name)).collect()
+        })
+    }
+
+    /// Returns the listed operators who may change the cluster, as far as their folders are here.
+    pub(crate) fn administrators(&self) -> Result<Vec<String>, Box<CliError>> {
+        let clients = read_text(&self.path.join(CLIENTS), FILE_BYTES_MAX)?;
+        let is_administrator = |name: &&str| {
+            let tls = read_tls(&self.path.join(name));
+            tls.is_ok_and(|tls| tls.names().contains(&format!("{name}.admin")))
+        };
+        let names = clients.lines().filter_map(client_name);
+        Ok(names.filter(is_administrator).map(str::to_owned).collect())
+    }
+
+    /// Returns true if the operator whose identity is in `folder` trusts an authority of this cluster.
+    pub(crate) fn is_trusted_by(&self, folder: &Path) -> Result<bool, Box<CliError>> {
+        let authorities = |folder: &Path| {
+            let text = read_text(&folder.join(AUTHORITIES), FILE_BYTES_MAX)?;
+            let text: String = text.split_whitespace().collect();
+            let blocks = text.split("-----BEGINCERTIFICATE-----").skip(1);
+            let bodies = blocks.filter_map(|block| Some(block.split_once('-')?.0.to_owned()));
+            Ok::<Vec<String>, Box<CliError>>(bodies.collect())
+        };
+        let trusted = authorities(folder)?;
+        Ok(authorities(&self.path)?.iter().any(|own| trusted.contains(own)))
+    }
+
+    /// Signs new certificates for all folders that have one. Returns their names.
+    pub(crate) fn renew(&self) -> Result<Vec<String>, Box<CliError>> {
+        let mut renewed = Vec::new();
+        for folder in self.folders()? {
+            let Some(name) = folder.file_name().and_then(|name| name.to_str()) else { continue };
+            let certificate = folder.join(CERTIFICATE);
+            if !certificate.exists() {
+                continue;
+            }
+            let tls = read_tls(&folder)?;
+            let addresses = tls.addresses().into_iter().map(|address| address.to_string());
+            let names: Vec<String> = addresses.chain(tls.names()).collect();
+            let key = read_text(&folder.join(KEY), FILE_BYTES_MAX)?;
+            replace_file(&certificate, &self.authority.sign(&key, &names)?)?;
+            renewed.push(name.to_owned());
+        }
+        Ok(renewed)
+    }
+
+    /// Creates a folder with a certificate.
+    fn create_certified(&self, folder: &Path, names: &[String]) -> Result<(), Box<CliError>> {
+        create_folder(folder)?;
+        let key = generate_key()?;
+        create_file(&folder.join(KEY), &key)?;
+        create_file(&folder.join(CERTIFICATE), &self.authority.sign(&key, names)?)?;
+        self.copy(&[AUTHORITIES], folder)
+    }
+
+    /// Writes the CURVE keys of a client into its folder, and allows it to connect.
+    fn add_client_key(&self, name: &str, is_query_only: bool) -> Result<ClientKeys, Box<CliError>> {
+        let key = SecretKey::generate();
+        let folder = self.path.join(name);
+        create_file(&folder.join(CURVE_KEYS), &format!("{key}\n"))?;
+        let token = quorate_node::identity::bearer_token(&key);
+        create_file(&folder.join(quorate_node::identity::TOKEN), &format!("{token}\n"))?;
+        self.copy(&["cluster.pub"], &folder)?;
+        let rights = if is_query_only { "query" } else { "command,query" };
+        self.edit_clients(|clients| {
+            let end = if clients.ends_with('\n') { "" } else { "\n" };
+            format!("{clients}{end}{name} {} {rights}\n", key.public_key())
+        })?;
+        let server_key = read_text(&self.path.join("cluster.pub"), FILE_BYTES_MAX)?;
+        Ok(ClientKeys {
+            server_key: server_key.trim().to_owned(),
+            public_key: key.public_key().to_string(),
+            secret_key: key.to_string(),
+        })
+    }
+
+    fn check_new_client(&self, name: &str) -> Result<(), Box<CliError>> {
+        if self.has_client(name)? {
+            return Err(exists(&format!("{name} in {}", self.path.join(CLIENTS).display())));
+        }
+        Ok(())
+    }
+
+    fn has_client(&self, name: &str) -> Result<bool, Box<CliError>> {
+        let clients = read_text(&self.path.join(CLIENTS), FILE_BYTES_MAX)?;
+        Ok(clients.lines().any(|line| client_name(line) == Some(name)))
+    }
+
+    /// Changes the list of clients, and the copy of each node.
+    fn edit_clients(&self, edit: impl Fn(&str) -> String) -> Result<(), Box<CliError>> {
+        let folders = self.folders()?;
+        for folder in std::iter::once(&self.path).chain(&folders) {
+            let clients = folder.join(CLIENTS);
+            if clients.is_file() {
+                replace_file(&clients, &edit(&read_text(&clients, FILE_BYTES_MAX)?))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn copy(&self, files: &[&str], folder: &Path) -> Result<(), Box<CliError>> {
+        for file in files {
+            create_file(&folder.join(file), &read_text(&self.path.join(file), FILE_BYTES_MAX)?)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the folders of nodes, operators and clients, sorted by name.
+    fn folders(&self) -> Result<Vec<PathBuf>, Box<CliError>> {
+        let error = |error: io::Error| file_error("read", &self.path, &error);
+        let mut folders = Vec::new();
+        for entry in fs::read_dir(&self.path).map_err(error)? {
+            let path = entry.map_err(error)?.path();
+            if path.is_dir() {
+                folders.push(path);
+            }
+        }
+        folders.sort();
+        Ok(folders)
+    }
+}
+
+/// Returns the name in a line of the file `clients`.
+fn client_name(line: &str) -> Option<&str> {
+    line.split_whitespace().next().filter(|name| !name.starts_with('#'))
+}
+
+fn create_folder(path: &Path) -> Result<(), Box<CliError>> {
+    let created = DirBuilder::new().mode(0o700).create(path);
+    created.map_err(|error| file_error("create", path, &error))
+}
+
+/// Writes a new file that only its owner can read.
+fn create_file(path: &Path, text: &str) -> Result<(), Box<CliError>> {
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let mut file = file.map_err(|error| file_error("create", path, &error))?;
+    file.write_all(text.as_bytes()).map_err(|error| file_error("write", path, &error))
+}
+
+/// Replaces a file in one step.
+fn replace_file(path: &Path, text: &str) -> Result<(), Box<CliError>> {
+    let folder = path.parent().unwrap_or(path);
+    let replace = || {
+        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        file.write_all(text.as_bytes())?;
+        file.persist(path)?;
+        io::Result::Ok(())
+    };
+    replace().map_err(|error| file_error("write", path, &error))
+}
+
+fn file_error(action: &str, path: &Path, error: &io::Error) -> Box<CliError> {
+    match error.kind() {
+        io::ErrorKind::AlreadyExists => exists(&path.display().to_string()),
+        _ => CliError::host(format!("cannot {action} {}: {error}", path.display())),
+    }
+}
+
+fn exists(name: &str) -> Box<CliError> {
+    CliError::new(Exit::REFUSED, Slug::IdentityExists, format!("{name} exists already"))
+        .hint("keys are never replaced; use another name")
+}
+
+impl From<rcgen::Error> for Box<CliError> {
+    fn from(error: rcgen::Error) -> Self {
+        CliError::host(format!("cannot make a certificate: {error}"))
+    }
+}

@@ -1,0 +1,3 @@
+//! Compiled modules on this machine.
+
+pub(crate) mod admission;

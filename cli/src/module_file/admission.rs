@@ -1,0 +1,106 @@
+//! Checks a module on this computer, as a node does before it activates the module: admission,
+//! compilation, and `quorate_init` with empty data. The limits are those of a new cluster.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use quorate_core::module::{Manifest, ModuleHash, ModuleRejection};
+use quorate_core::records::NotActivated;
+use quorate_core::stored_modules::hash_of;
+use quorate_sim::{Checks, Sim, StartError};
+
+use crate::error::{CliError, Slug};
+use crate::terminal::input::read_file;
+use crate::terminal::output::Exit;
+
+/// Twice the length that any cluster accepts.
+const MODULE_BYTES_MAX: u64 = 64 << 20;
+
+/// A module that a node would activate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct AdmittedModule {
+    pub(crate) manifest: Manifest,
+    pub(crate) bytes: usize,
+    pub(crate) hash: ModuleHash,
+    /// Fuel that `quorate_init` used.
+    pub(crate) init_fuel: u64,
+    /// Number of keys that `quorate_init` wrote.
+    pub(crate) init_keys: usize,
+}
+
+pub(crate) fn read_module(file: &Path) -> Result<Vec<u8>, Box<CliError>> {
+    read_file(file, MODULE_BYTES_MAX)
+}
+
+/// Checks the module `code`. Error messages contain the name of its file.
+pub(crate) fn admit(file: &Path, code: &[u8]) -> Result<AdmittedModule, Box<CliError>> {
+    let checks = Checks { twice: false, snapshots: false, codec: false };
+    let sim = Sim::builder().checks(checks).code(code).map_err(|error| match error {
+        StartError::NotActivated { why, text, .. } if matches!(*why, NotActivated::Failed(_)) => {
+            let text = format!("{}: {text}", file.display());
+            CliError::new(Exit::MODULE_REJECTED, Slug::ModuleInitFailed, text).hint(
+                "a cluster runs `Module::init` once, with empty data; to run it in a test, use\n\
+                 `Sim::native` of quorate-sim",
+            )
+        }
+        error => start_error(file, error),
+    })?;
+    let machine = sim.into_machine();
+    Ok(AdmittedModule {
+        manifest: machine.manifest().map_err(|problem| CliError::host(problem.to_string()))?,
+        bytes: code.len(),
+        hash: hash_of(code),
+        init_fuel: machine.fuel().total,
+        init_keys: machine.data().len(),
+    })
+}
+
+/// Converts an error of the simulator that activates a module.
+pub(crate) fn start_error(file: &Path, error: StartError) -> Box<CliError> {
+    match error {
+        StartError::NotActivated { slug, text, why } => {
+            let file = file.display();
+            if let NotActivated::Rejected(ModuleRejection { code, detail }) = *why {
+                return rejected(code, format!("{file}: {detail}"));
+            }
+            let slug = Slug::of(slug).unwrap_or(Slug::ModuleRejected);
+            CliError::new(Exit::MODULE_REJECTED, slug, format!("{file}: {text}"))
+        }
+        StartError::Read { .. } | StartError::Snapshot(_) => CliError::input(error.to_string()),
+        error => CliError::new(Exit::REFUSED, Slug::ScriptFailed, error.to_string()),
+    }
+}
+
+/// Returns the error for a module that breaks the admission rule `code`.
+pub(crate) fn rejected(code: &str, text: impl Display) -> Box<CliError> {
+    let text = format!("{text} ({code})");
+    let hint = if text.contains("__wbindgen") {
+        "a dependency needs a browser, perhaps for time or random numbers, which the module's\n\
+         context has too. `cargo tree -i wasm-bindgen --target wasm32-unknown-unknown` finds it"
+    } else {
+        hint(code)
+    };
+    CliError::new(Exit::MODULE_REJECTED, Slug::ModuleRejected, text).hint(hint)
+}
+
+/// Returns advice for a module that breaks the admission rule `code`.
+pub(crate) fn hint(code: &str) -> &'static str {
+    match code {
+        "module-import" => {
+            "a module can import only functions of Quorate, which has no clock, random numbers or\n\
+             files; build it for wasm32-unknown-unknown, without WASI"
+        }
+        "module-feature" => "build it without `-C target-feature`",
+        "module-component" | "module-text" | "module-not-wasm" | "module-truncated"
+        | "module-empty" | "module-invalid" => {
+            "use a file that `cargo build --target wasm32-unknown-unknown` created"
+        }
+        "module-export" | "module-abi" | "module-manifest" => {
+            "quorate-guest creates the exports and the manifest; docs/module-abi.md lists them"
+        }
+        "module-stack" | "module-memory" => {
+            "build.rs passes these sizes to the linker; copy it from a crate of `quorate new`"
+        }
+        _ => "docs/module-abi.md lists the rules for modules",
+    }
+}

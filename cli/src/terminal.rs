@@ -1,0 +1,7 @@
+//! Input, output, questions and signals.
+
+pub(crate) mod confirm;
+pub(crate) mod input;
+pub(crate) mod output;
+pub(crate) mod progress;
+pub(crate) mod signals;

@@ -1,0 +1,48 @@
+//! Questions before something is deleted.
+
+use std::io::{self, BufRead, IsTerminal as _, Write as _};
+
+use crate::args::GlobalArgs;
+use crate::error::{CliError, Slug};
+use crate::terminal::output::Exit;
+
+/// Asks the user to confirm an action, unless `--yes` was given. `action` is a clause, such as
+/// "this deletes the data of kv".
+pub(crate) fn confirm(action: &str, options: &GlobalArgs) -> Result<(), Box<CliError>> {
+    if options.yes {
+        return Ok(());
+    }
+    if !io::stdin().is_terminal() {
+        return Err(CliError::input(format!("{action}, so it must be confirmed"))
+            .hint("add --yes to confirm it"));
+    }
+    let mut stderr = io::stderr().lock();
+    write!(stderr, "{action}. Continue? [y/N] ")
+        .and_then(|()| stderr.flush())
+        .map_err(|error| CliError::host(format!("cannot write to standard error: {error}")))?;
+    if is_yes(io::stdin().lock()) {
+        Ok(())
+    } else {
+        let text = "not confirmed, so nothing was changed";
+        Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text))
+    }
+}
+
+fn is_yes(mut answer: impl BufRead) -> bool {
+    let mut line = String::new();
+    answer.read_line(&mut line).is_ok()
+        && matches!(line.trim().to_ascii_lowercase().as_str(), "y" | "yes")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_yes_confirms() {
+        assert!(is_yes("y\n".as_bytes()) && is_yes("Yes\n".as_bytes()));
+        for answer in ["", "\n", "n\n", "yep\n", "no\ny\n"] {
+            assert!(!is_yes(answer.as_bytes()), "{answer:?}");
+        }
+    }
+}
