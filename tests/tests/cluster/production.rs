@@ -149,16 +149,16 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
             let client = connect(&site.servers, &site.folder.path().join("orders/admin"));
             write_until(&client, &stop, &Mutex::default());
         });
-        run_section("production.md", "Save the data");
+        run_section("production.md", "Back up");
         site.run(site.servers.bash(3, "ip link set eth0 down"));
-        run_section("production.md", "Replace a server");
+        run_section("production.md", "Replace a node");
         run_section("production.md", "Upgrade Quorate");
         site.operate(
             "(quorate cluster token --ca orders --address 10.0.0.1 --identity orders/admin \
              --endpoints tcp://10.0.0.1:7400 || true) 2>&1 | grep 'node 1 runs at 10.0.0.1'",
         );
         run_section("security.md", "Reach all nodes");
-        for title in ["Add a client", "Add an operator", "Lock somebody out", "Replace keys"] {
+        for title in ["Add a client", "Add an operator", "Revoke access", "Rotate keys"] {
             run_section("security.md", title);
         }
         drop(running);
