@@ -4,6 +4,8 @@
 //! Every node must get the same result, so this crate uses no clock, random numbers, files, sockets
 //! or threads. Time and a random seed come with the entry. [`state::StateView`] reads the state,
 //! and [`module::Modules`] runs the module.
+//!
+//! This crate is internal: its API may change in any release, except what `quorate-sim` exports.
 
 pub mod apply;
 pub mod codec;

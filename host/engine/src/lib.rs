@@ -6,6 +6,8 @@
 //! [`Fault`](quorate_core::state::Fault), never a trap.
 //!
 //! The host must call [`Engine::advance_epoch`] regularly, or queries never time out.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod admission;
 mod cache;

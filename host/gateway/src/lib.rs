@@ -6,6 +6,8 @@
 //!
 //! [`Gateway`] routes events between its parts. Each part owns its state: `connections.rs`,
 //! `batcher.rs`, `reads.rs`, `queries.rs`, and on the leader `leader_state.rs` and `sessions.rs`.
+//!
+//! This crate is internal: its API may change in any release.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,6 +4,8 @@
 //! the client protocol. So it does not matter which node a program uses.
 //!
 //! [`server`] and [`pages`] also serve the admin API.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod api;
 mod calls;

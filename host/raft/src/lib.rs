@@ -1,4 +1,6 @@
 //! Replicates the log with openraft, and applies committed entries to the state.
+//!
+//! This crate is internal: its API may change in any release.
 
 pub mod encoding;
 mod handle;

@@ -2,6 +2,8 @@
 //! [`metrics`] has the counters that operators can read.
 //!
 //! A simulation replaces the clock and runs the tasks of a whole cluster on one thread.
+//!
+//! This crate is internal: its API may change in any release.
 
 pub mod build;
 mod compat;

@@ -2,6 +2,8 @@
 //! files beside them.
 //!
 //! Only this module uses redb. It knows nothing of openraft.
+//!
+//! This crate is internal: its API may change in any release.
 
 use std::future::Future;
 use std::pin::Pin;
