@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use super::{CrateDir, has_no_compiler, quorate, succeeded, target_dir};
 use crate::ports::free_ports;
-use crate::{CrateDir, has_no_compiler, quorate, succeeded, target_dir};
 
 /// Gives the cluster free ports, and commands more time.
 const PRELUDE: &str = r#"

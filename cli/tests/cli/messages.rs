@@ -1,5 +1,4 @@
 //! Help texts, errors and exit codes that need no cluster.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::net::TcpListener;
 use std::path::Path;

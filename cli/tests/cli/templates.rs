@@ -6,13 +6,7 @@
 //! compiler for modules, the tests print SKIPPED. `cargo xtask modules` or `quorate module build`
 //! installs one.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
-#[path = "templates/documents.rs"]
 mod documents;
-#[path = "support/ports.rs"]
-mod ports;
-#[path = "templates/steps.rs"]
 mod steps;
 
 use std::env;

@@ -1,5 +1,4 @@
 //! `quorate identity` makes the files that nodes, operators and clients need.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,7 +1,5 @@
 //! `quorate doctor` on this computer.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::net::TcpListener;
 use std::process::{Command, Output};
 

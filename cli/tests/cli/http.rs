@@ -1,13 +1,9 @@
 //! Runs the commands of docs/http.md.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-
-#[path = "support/ports.rs"]
-mod ports;
 
 /// Kills a process at the end of the test.
 struct Running(Child);
@@ -67,7 +63,7 @@ fn commands_of_the_documentation_work() {
         eprintln!("skipped: curl is not installed");
         return;
     }
-    let port = ports::free_ports(20_000, 9);
+    let port = crate::ports::free_ports(23_000, 9);
     let mut dev = Command::new(env!("CARGO_BIN_EXE_quorate"));
     let dev = dev.args(["dev", "--client-port", &port.to_string()]).stdout(Stdio::piped());
     let mut dev = Running(dev.spawn().unwrap());

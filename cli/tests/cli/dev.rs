@@ -1,15 +1,11 @@
 //! Uses a cluster of `quorate dev` from the command line.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-#[path = "support/ports.rs"]
-mod ports;
-
-use ports::free_ports;
+use crate::ports::free_ports;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 

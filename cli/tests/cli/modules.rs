@@ -1,7 +1,5 @@
 //! `quorate module check`, `inspect` and `build`, without compiling a module.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

@@ -3,8 +3,6 @@
 //! If the generator has changed, write the files in `clients/` again, and check in the difference:
 //! `quorate generate ts --module modules/prebuilt/kv.wasm --out cli/tests/clients/kv.ts`.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::process::Command;
 
 #[test]

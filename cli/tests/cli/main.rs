@@ -1,0 +1,13 @@
+//! Tests that run `quorate`. They are one executable, because each one costs a link.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod dev;
+mod doctor;
+mod generate;
+mod http;
+mod identity;
+mod messages;
+mod modules;
+mod ports;
+mod templates;
