@@ -81,7 +81,7 @@ async fn raise_first_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     Ok(())
 }
 
-/// Ends all sessions if the data comes from another cluster (`host/node/src/node/fork.rs`), and
+/// Ends all sessions if the data comes from another cluster (`host/node/src/repair/new_cluster.rs`), and
 /// then makes this node the only planned member. If this is interrupted, the next leader continues.
 async fn leave_old_cluster(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     while let Some(operations) = next_operations(deps).map_err(TakeoverError::Fault)? {

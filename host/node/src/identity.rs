@@ -461,5 +461,4 @@ fn parse_client(line: &str) -> Result<(PublicKey, Caller), String> {
 }
 
 #[cfg(test)]
-#[path = "identity_test.rs"]
-mod tests;
+mod identity_test;

@@ -1,12 +1,22 @@
 //! The Quorate node: its configuration, its start and stop, the HTTP API for operators, and the
 //! upload, dry run and activation of modules.
 
+pub mod admin;
 pub mod compat;
 pub mod config;
+mod context;
+mod data_dir;
 pub mod error_chain;
+mod failpoint;
+mod health;
 pub mod identity;
+mod leader_proxy;
 pub mod modules;
-pub mod node;
+mod node;
+mod raft_group;
+pub mod repair;
+mod start;
+mod tasks;
 #[cfg(test)]
 #[path = "../../raft/src/network/test_authority.rs"]
 mod test_authority;
@@ -14,7 +24,10 @@ mod test_authority;
 mod test_state;
 mod text;
 
-pub use node::admin;
+pub use node::{Node, StartError};
+pub use raft_group::{Environment, Error, RaftGroup, Settings, Timing, Tuning};
+pub use start::config_check::check_config;
+pub use tasks::members::Members;
 
 /// Stack of each thread in a node's runtime, in bytes. The threads run queries.
 pub use quorate_engine::THREAD_STACK_BYTES;

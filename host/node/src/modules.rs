@@ -6,27 +6,24 @@
 //! modules logged and the activations that failed.
 
 mod activation;
-mod added_fields;
-mod data_check;
 mod dry_run;
 mod error;
 mod loader;
 mod log;
+mod log_limiter;
 mod manager;
 mod observer;
 mod readiness;
-mod replay;
-mod scratch_state;
 mod upload;
 
 pub(crate) use activation::hook;
 pub use activation::{ActivatedModule, ActivationOutcome, ActivationRequest, Mode};
-pub use data_check::DataCheckReport;
-pub use dry_run::{AnswerDifference, DryRunReport, MigrationReport, ReplayReport};
+pub use dry_run::{AnswerDifference, DataCheckReport, DryRunReport, MigrationReport, ReplayReport};
 pub use error::{ActivationFailure, Error, NodeReadiness};
 pub use loader::Loader;
 pub(crate) use log::export_name;
 pub use log::{FailedActivation, LogLine, LogSelection, ModuleLog, ModuleLogEvent};
+pub(crate) use log_limiter::ModuleLogLimiter;
 pub(crate) use manager::ManagerDeps;
 pub use manager::ModuleManager;
 pub use observer::ModuleObserver;

@@ -33,40 +33,15 @@ use quorate_zmtp::curve::PublicKey;
 use quorate_zmtp::{ConnectionEvent, ServerSecurity, Spawner, ZmtpServer};
 use tokio::sync::{mpsc, watch};
 
+use crate::admin::{self, AdminState, HttpServer};
 use crate::config::{Builtin, Config, ModuleSource};
 use crate::identity::{IdentityError, NodeIdentity};
-use crate::modules::ModuleLog;
-
-pub mod admin;
-pub mod check;
-mod consistency_checker;
-mod contact;
-mod context;
-mod descriptors;
-mod elections;
-mod failpoint;
-pub mod fork;
-mod formation;
-mod health;
-mod join;
-mod leader_proxy;
-mod levels;
-mod maintenance;
-pub mod members;
-mod memory;
-mod migration;
-mod module_log_limiter;
-pub mod raft_group;
-pub mod repair;
-mod replay;
-mod stale_data_check;
-mod stores;
-
-use admin::{AdminState, HttpServer};
-use descriptors::ConnectionLimits;
-use leader_proxy::LeaderProxy;
-use module_log_limiter::ModuleLogLimiter;
-use raft_group::{Environment, RaftGroup, Settings, Timing, Tuning};
+use crate::leader_proxy::LeaderProxy;
+use crate::modules::{ModuleLog, ModuleLogLimiter};
+use crate::raft_group::{self, Environment, RaftGroup, Settings, Timing, Tuning};
+use crate::start::file_descriptors::ConnectionLimits;
+use crate::start::memory_budget;
+use crate::{data_dir, failpoint};
 
 /// Modules that are built into the binary.
 const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
@@ -174,7 +149,7 @@ impl Node {
         let engine = Engine::new(quorate_engine::Config::default())?;
         let mut engine = engine.with_diagnostics(Arc::new(diagnostics));
         if let Some(compiler) = compiler {
-            let bytes = memory::for_compiler(config.node.memory);
+            let bytes = memory_budget::for_compiler(config.node.memory);
             engine = engine.with_compiler(compiler.limit_memory(bytes));
         }
         let genesis = Arc::new(genesis(&config, &engine));
@@ -187,7 +162,7 @@ impl Node {
         let disk = disk.map_err(|error| StartError::DataDir { reason: error.to_string() })?;
         let node = match config.node_id() {
             Some(node) => node,
-            None => stores::node_id(&disk)?.unwrap_or(1),
+            None => data_dir::node_id(&disk)?.unwrap_or(1),
         };
         let BuildInfo { version, commit, .. } = BuildInfo::current();
         tracing::info!(commit, data_dir = %disk.path().display(), "Quorate {version} starts as node {node}");
@@ -478,7 +453,7 @@ async fn tick_epochs(driver: Driver, engine: Arc<Engine>, mut stopping: watch::R
 }
 
 /// Returns the limits and the first module of a new cluster.
-fn genesis(config: &Config, engine: &Engine) -> Genesis {
+pub(crate) fn genesis(config: &Config, engine: &Engine) -> Genesis {
     let limits = limits(config);
     match first_module(config, &limits.module, engine) {
         Ok(module) => Genesis::new(limits, module),
@@ -585,6 +560,6 @@ fn settings(
             quorum_age_max: timing.lease(),
             ..quorate_gateway::Options::default()
         },
-        tuning: memory::scale(tuning, config.node.memory),
+        tuning: memory_budget::scale(tuning, config.node.memory),
     }
 }

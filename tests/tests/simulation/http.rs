@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_http::{ApiLimits, ApiOptions, Cluster, SimulatedApi};
-use quorate_node::node::raft_group::RaftGroup;
+use quorate_node::RaftGroup;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
 use tokio::sync::watch;

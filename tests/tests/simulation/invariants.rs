@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use quorate_client::protocol::SessionId;
 use quorate_core::query;
-use quorate_node::node::raft_group::RaftGroup;
+use quorate_node::RaftGroup;
 use quorate_raft::{Consensus, Leadership};
 use quorate_runtime::drive::Driver;
 use quorate_storage::LogPosition;

@@ -5,6 +5,11 @@
 //! and the new module also execute recent commands and queries, and their answers are compared
 //! ([`ReplayComparison`]).
 
+mod added_fields;
+mod data_check;
+mod replay;
+mod scratch_state;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,14 +34,14 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 use super::activation::{ActivationMethod, Mode, hook};
-use super::data_check::DataCheckReport;
 use super::error::ActivationFailure;
 use super::log::{FailedActivation, ModuleLog};
 use super::manager::ManagerDeps;
-use super::replay::ReplayComparison;
-use super::scratch_state::ScratchState;
 use super::{Error, ModuleManager};
 use crate::text;
+pub use data_check::DataCheckReport;
+use replay::ReplayComparison;
+use scratch_state::ScratchState;
 
 /// Limits on a migration. The copy of the state is in memory.
 const MIGRATION_TIME_MAX: Duration = Duration::from_secs(20);

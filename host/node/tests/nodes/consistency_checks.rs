@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use memory::{Cluster, Host, NODES, done, get, set, value, wait_until};
 use quorate_core::query;
-use quorate_node::node::raft_group::Error;
+use quorate_node::Error;
 use quorate_raft::machine::consistency_checks::ConsistencyStatus;
 use quorate_storage::disk::Disk;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use memory::{Cluster, Host, NODES, SessionCredentials, done, get, set, value, wait_until};
 use quorate_core::query;
 use quorate_core::records::MembershipPlan;
-use quorate_node::node::fork::{Survivor, restore};
+use quorate_node::repair::new_cluster::{Survivor, restore};
 use quorate_protocol::v2::{RejectReason, ServerMessage};
 use quorate_runtime::drive::Driver;
 use quorate_storage::memory_disk::MemoryDisk;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use memory::{ClientConnection, Cluster, Host, done, set, wait_until};
-use quorate_node::node::raft_group::Error;
+use quorate_node::Error;
 use quorate_runtime::drive::Driver;
 use quorate_storage::LogPosition;
 use quorate_storage::log::{Config, EntryKind, ExpectedIdentity, LogEntry, LogStore};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_node::node::fork::{Survivor, restore};
-use quorate_node::node::raft_group::Error;
+use quorate_node::repair::new_cluster::{Survivor, restore};
+use quorate_node::Error;
 use quorate_raft::network::other_cluster::Sighting;
 use quorate_raft::rpc::Kind;
 use quorate_runtime::drive::Driver;

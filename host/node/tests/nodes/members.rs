@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use memory::{Cluster, NODES, NodeSetup, done, set, value, wait_until};
 use openraft::raft::AppendEntriesRequest;
-use quorate_node::node::raft_group::Error;
+use quorate_node::Error;
 use quorate_protocol::v2::Outcome;
 use quorate_raft::network::Caller;
 use quorate_raft::rpc::{self, Kind};

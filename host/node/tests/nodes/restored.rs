@@ -5,7 +5,7 @@ use crate::memory;
 use std::time::Duration;
 
 use memory::{ClientConnection, Cluster, NODES, done, set, wait_until};
-use quorate_node::node::raft_group::Error;
+use quorate_node::Error;
 use quorate_storage::memory_disk::MemoryDisk;
 
 /// Without this check, the copy and another node could elect a leader without the vote of the

@@ -5,7 +5,7 @@ use crate::memory;
 use std::time::Duration;
 
 use memory::{Cluster, Host, NODES, done, get, set, value, wait_until};
-use quorate_node::node::raft_group::Error;
+use quorate_node::Error;
 use quorate_storage::state::OpenError;
 
 const FILE: &str = "state.redb";

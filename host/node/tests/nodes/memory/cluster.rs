@@ -7,7 +7,7 @@ use quorate_core::query;
 use quorate_core::state::Fault;
 use quorate_gateway::client_socket::Caller;
 use quorate_node::config::JoinToken;
-use quorate_node::node::raft_group::Error;
+use quorate_node::Error;
 use quorate_protocol::v2::ServerMessage;
 use quorate_raft::types::NodeId;
 use quorate_storage::memory_disk::MemoryDisk;

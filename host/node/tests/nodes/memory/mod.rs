@@ -26,7 +26,7 @@ use quorate_engine::Engine;
 use quorate_gateway::SessionStatus;
 use quorate_gateway::genesis::Genesis;
 use quorate_node::modules::ModuleLog;
-use quorate_node::node::raft_group::{Environment, Error, RaftGroup, Settings};
+use quorate_node::{Environment, Error, RaftGroup, Settings};
 use quorate_protocol::v2::Outcome;
 use quorate_raft::runtime::seed_thread;
 use quorate_raft::types::NodeId;

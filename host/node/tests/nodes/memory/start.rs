@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_gateway as gateway;
-use quorate_node::node::raft_group::{Environment, Error, RaftGroup, Settings, Timing, Tuning};
+use quorate_node::{Environment, Error, RaftGroup, Settings, Timing, Tuning};
 use quorate_raft::types::{Member, NodeId};
 use tokio::sync::oneshot;
 

@@ -1,0 +1,147 @@
+//! The admin API: HTTP with JSON, for operators, their tools and monitoring. docs/admin.md lists
+//! the paths.
+//!
+//! Each file below serves one kind of resource: JSON types, handlers, and the mapping of errors to
+//! [`HttpError`].
+//!
+//! The CLI and the node may be of different releases. So a new field always has a default. A request
+//! leaves out fields that have their default, and a node refuses fields that it does not know. A
+//! reader of a response ignores unknown fields and values.
+
+mod access;
+mod code;
+mod error;
+mod hash;
+mod limits;
+mod members;
+mod modules;
+mod payloads;
+mod request;
+mod server;
+mod sessions;
+mod snapshots;
+mod state;
+mod status;
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::IntoResponse;
+use axum::routing::{get, post};
+use axum::{Json, Router};
+
+use quorate_runtime::metrics::{CLASSIC_CONTENT_TYPE, CONTENT_TYPE};
+
+pub use crate::health::Health;
+pub use crate::tasks::members::LAG_MAX;
+pub use code::ErrorCode;
+pub use error::{ApiError, ErrorBody, HttpError};
+pub use hash::{HashAt, hash_router};
+pub use limits::{LimitChanges, LimitInfo, LimitsInfo};
+pub use members::{Done, Drain, Invitation, MemberStatus, NewMember};
+pub use modules::{
+    ARGUMENT_BYTES_MAX, ActivatedModuleInfo, ActivationOptions, FailedActivationInfo, KeptModule,
+    ModuleActivation, ModuleLine, ModuleLines, ModuleMigration, ModuleOverview, UploadedModuleInfo,
+};
+pub use payloads::{ConversionRequest, ConversionResponse, PayloadKind};
+pub use quorate_http::server::HttpServer;
+pub use server::serve;
+pub use sessions::{ClosedSession, LiveSessionInfo, PAGE_SESSIONS_MAX, SessionInfo, SessionPage};
+pub use snapshots::SnapshotInfo;
+pub(crate) use state::AdminState;
+pub use status::{ConsistencyCheckStatus, MemberInfo, ModuleStatus, Role, Status};
+
+use crate::compat;
+use crate::identity::seconds_left;
+pub use crate::text::{hex, unhex};
+
+/// Longest JSON body in bytes: a payload of 1 MiB in hexadecimal, or its JSON.
+const BODY_BYTES_MAX: usize = 4 << 20;
+
+/// Serves metrics and health checks.
+pub(crate) fn health_router(state: Arc<AdminState>) -> Router {
+    Router::new()
+        .route("/metrics", get(metrics))
+        .route("/livez", get(async || "ok\n"))
+        .route("/readyz", get(status::readyz))
+        .with_state(state)
+}
+
+pub(crate) fn router(state: Arc<AdminState>) -> Router {
+    let health = health_router(Arc::clone(&state));
+    let hashes = hash_router(Arc::clone(&state.apply_status), state.driver.clone());
+    Router::new()
+        .route("/v1/status", get(status::status))
+        .route("/v1/payloads/convert", post(payloads::convert))
+        .route("/v1/sessions", get(sessions::list))
+        .route("/v1/sessions/{id}", get(sessions::show))
+        .route("/v1/sessions/{id}/close", post(sessions::close))
+        .route("/v1/limits", get(limits::show).post(limits::set))
+        .route("/v1/members", get(members::list).post(members::invite))
+        .route("/v1/members/{id}/remove", post(members::remove))
+        .route("/v1/members/{id}/lead", post(members::lead))
+        .route("/v1/drain", post(members::drain))
+        .route("/v1/modules", get(modules::overview).post(modules::upload))
+        .route("/v1/modules/dry-run", post(modules::dry_run))
+        .route("/v1/modules/log", get(modules::log))
+        .route("/v1/modules/{hash}/activate", post(modules::activate))
+        .route("/v1/modules/{hash}/schema", get(modules::schema))
+        .route("/v1/snapshots", post(snapshots::begin))
+        .route("/v1/snapshots/{id}", get(snapshots::show).delete(snapshots::end))
+        .route("/v1/snapshots/{id}/{chunk}", get(snapshots::chunk))
+        .route(compat::VIEW_PATH, post(payloads::convert))
+        .route(compat::PLAN_PATH, post(plan))
+        .route(compat::SKIP_PATH, post(skip))
+        .with_state(state)
+        .merge(health)
+        .merge(hashes)
+        .fallback(async || {
+            let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/hash, /v1/payloads/convert, \
+                        /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/limits, \
+                        /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
+                        /v1/modules, /v1/modules/dry-run, /v1/modules/log, \
+                        /v1/modules/HASH/activate, /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
+                        /v1/snapshots/ID/CHUNK";
+            HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, "no such path").hint(hint)
+        })
+        .method_not_allowed_fallback(async || {
+            let message = "the path does not accept this method";
+            HttpError::new(StatusCode::METHOD_NOT_ALLOWED, ErrorCode::MethodNotAllowed, message)
+        })
+}
+
+async fn plan(
+    admin: State<Arc<AdminState>>,
+    params: request::Params<modules::DryRunParams>,
+    body: axum::body::Body,
+) -> Result<impl IntoResponse, HttpError> {
+    let Json(report) = modules::dry_run(admin, params, body).await?;
+    Ok(Json(compat::into_plan(report)))
+}
+
+/// Always refuses: a node that panics at an operation exits, so a node that answers waits for no skip.
+async fn skip() -> HttpError {
+    HttpError::conflict(ErrorCode::NotPoisoned, "this node has not stopped at an operation")
+        .hint("a node that panics exits; run `quorate repair skip --data-dir` on its host")
+}
+
+async fn metrics(State(admin): State<Arc<AdminState>>, headers: HeaderMap) -> impl IntoResponse {
+    let metrics = &admin.metrics;
+    admin.client_socket.measure(metrics);
+    if let Some(seconds) = admin.certificate().and_then(|tls| seconds_left(&tls, &admin.driver)) {
+        metrics.certificate_expires.get_or_create(&[]).set(seconds);
+    }
+    metrics.identity_unusable.set(admin.identity_problem().is_some().into());
+    admin.note_scrape();
+    let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok());
+    if accepted.is_some_and(|types| types.contains("text/plain") && !types.contains("openmetrics"))
+    {
+        ([(header::CONTENT_TYPE, CLASSIC_CONTENT_TYPE)], metrics.encode_classic())
+    } else {
+        ([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics.encode())
+    }
+}
+
+#[cfg(test)]
+mod admin_test;

@@ -1,0 +1,146 @@
+//! `/v1/limits`: shows and changes the replicated limits.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use quorate_core::entry::Operation;
+use quorate_core::limits::{InvalidLimits, LIMIT_SPECS, Limits};
+use quorate_core::query;
+use quorate_core::result::{OperationResult, Refusal};
+use quorate_raft::ProposeError;
+use serde::{Deserialize, Serialize};
+
+use super::request::JsonBody;
+use super::{AdminState, ErrorCode, HttpError};
+use crate::raft_group::RaftGroup;
+use crate::{compat, text};
+
+/// The active limits.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct LimitsInfo {
+    /// The state has at least the entries up to here. After a change: the entry that made it.
+    #[serde(with = "text")]
+    pub index: u64,
+    pub limits: Vec<LimitInfo>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub struct LimitInfo {
+    pub name: String,
+    pub value: u64,
+    /// `count`, `bytes` or `milliseconds`.
+    pub unit: String,
+    /// The smallest value allowed.
+    pub min: u64,
+    /// The greatest value allowed.
+    pub max: u64,
+}
+
+/// Limits to set, by name. All others keep their values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct LimitChanges {
+    pub set: BTreeMap<String, u64>,
+}
+
+pub(super) async fn show(
+    State(admin): State<Arc<AdminState>>,
+) -> Result<Json<LimitsInfo>, HttpError> {
+    let group = admin.group()?;
+    let view = group.state().view();
+    let index = view.applied_index();
+    let limits = admin.driver.blocking(move || query::limits(&*view)).await?;
+    Ok(Json(LimitsInfo::new(index, &limits)))
+}
+
+pub(super) async fn set(
+    State(admin): State<Arc<AdminState>>,
+    JsonBody(changes): JsonBody<LimitChanges>,
+) -> Result<Json<LimitsInfo>, HttpError> {
+    if changes.set.is_empty() {
+        return Err(HttpError::invalid("name at least one limit to set"));
+    }
+    Ok(Json(admin.group()?.set_limits(changes).await?))
+}
+
+impl RaftGroup {
+    /// Sets limits and returns all of them. Changes run one at a time, each on top of the one
+    /// before, so that none undoes another. Not cancel-safe: the limits may be set all the same.
+    pub async fn set_limits(&self, changes: LimitChanges) -> Result<LimitsInfo, HttpError> {
+        let _turn = self.setting_limits.lock().await;
+        if self.apply_status().consistency_checks().forbids_serving()
+            || self.consensus().read_index().await.is_err()
+        {
+            return Err(self.consensus().not_leader().into());
+        }
+        let view = self.state().view();
+        let mut limits = self.node.driver.blocking(move || query::limits(&*view)).await?;
+        limits.module.memory_bytes_max = compat::usable_memory(limits.module.memory_bytes_max);
+        for (name, value) in &changes.set {
+            limits.set(name, *value)?;
+        }
+        limits.check()?;
+        let operation = Operation::SetLimits(limits.clone());
+        let applied = self.consensus().propose_operation(operation).await;
+        let applied = applied.map_err(|error| match error {
+            ProposeError::NotLeader | ProposeError::Level { .. } => {
+                self.consensus().not_leader().into()
+            }
+            ProposeError::Discarded | ProposeError::Stopped(_) => outcome_unknown(),
+        })?;
+        match applied.results.first() {
+            Some(OperationResult::Done) => {
+                tracing::info!(index = applied.index, ?limits, "the limits have changed");
+                Ok(LimitsInfo::new(applied.index, &limits))
+            }
+            Some(OperationResult::NotActivated(why)) => {
+                let why = why.explain("the module");
+                let message = format!("the active module does not meet these limits: {why}");
+                Err(HttpError::conflict(ErrorCode::LimitsRefused, message)
+                    .hint("activate a module that meets them first"))
+            }
+            Some(OperationResult::Refused(Refusal::Migrating)) => {
+                let message = "the module's data is being migrated";
+                Err(HttpError::unavailable(ErrorCode::Migrating, message)
+                    .hint("try again when the migration has ended"))
+            }
+            _ => Err(outcome_unknown()),
+        }
+    }
+}
+
+fn outcome_unknown() -> HttpError {
+    let message = "the leader changed, so the limits may or may not be set";
+    HttpError::unavailable(ErrorCode::OutcomeUnknown, message)
+        .hint("look at the limits; setting them again does no harm")
+}
+
+impl LimitsInfo {
+    fn new(index: u64, limits: &Limits) -> Self {
+        let limits = LIMIT_SPECS.iter().map(|spec| LimitInfo {
+            name: spec.name.to_owned(),
+            value: spec.get(limits),
+            unit: spec.unit.name().to_owned(),
+            min: spec.min,
+            max: spec.max,
+        });
+        Self { index, limits: limits.collect() }
+    }
+}
+
+impl From<InvalidLimits> for HttpError {
+    fn from(error: InvalidLimits) -> Self {
+        match error {
+            InvalidLimits::Unknown { .. } => {
+                Self::new(StatusCode::BAD_REQUEST, ErrorCode::LimitUnknown, error)
+                    .hint("`quorate limits show` lists them")
+            }
+            _ => Self::new(StatusCode::BAD_REQUEST, ErrorCode::LimitInvalid, error),
+        }
+    }
+}

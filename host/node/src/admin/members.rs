@@ -1,0 +1,295 @@
+//! `/v1/members` and `/v1/drain`: the members of the cluster, and changes of them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use quorate_core::query;
+use quorate_core::records::{MembershipPlan, PlannedMember};
+use quorate_raft::ProposeError;
+use quorate_raft::types::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::request::JsonBody;
+use super::{AdminState, ErrorCode, HttpError};
+use crate::config::JoinToken;
+use crate::tasks::members::{LAG_MAX, Members};
+use crate::text::{self, rfc3339};
+
+/// Time in which an invited node must join.
+const INVITATION_TIME: Duration = Duration::from_secs(3600);
+/// Largest number of nodes in a plan.
+const NODES_MAX: usize = 64;
+
+/// A member, or an invited node, as the leader sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct MemberStatus {
+    #[serde(with = "text")]
+    pub id: u64,
+    pub voter: bool,
+    /// The node answered in the last second.
+    pub answers: bool,
+    /// Number of log entries that the node lacks. Null for an invited node.
+    #[serde(with = "text::option")]
+    pub behind: Option<u64>,
+    /// A change of this member that is under way, and what it waits for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+}
+
+/// A node to invite.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct NewMember {
+    /// The node that leaves when the new one can vote.
+    #[serde(with = "text::option", skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<u64>,
+}
+
+/// An invitation for one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Invitation {
+    /// Id of the new node.
+    #[serde(with = "text")]
+    pub node_id: u64,
+    /// Value of `cluster.join` on the new server. A secret.
+    pub join: String,
+    /// RFC 3339.
+    pub valid_until: String,
+}
+
+/// Keeps a node from leading, or ends that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Drain {
+    pub drained: bool,
+}
+
+/// An empty JSON object.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Done {}
+
+pub(super) async fn list(
+    State(admin): State<Arc<AdminState>>,
+) -> Result<Json<Vec<MemberStatus>>, HttpError> {
+    Ok(Json(admin.group()?.members().list().await?))
+}
+
+pub(super) async fn invite(
+    State(admin): State<Arc<AdminState>>,
+    JsonBody(new): JsonBody<NewMember>,
+) -> Result<Json<Invitation>, HttpError> {
+    Ok(Json(admin.group()?.members().invite(new.replaces).await?))
+}
+
+pub(super) async fn remove(
+    State(admin): State<Arc<AdminState>>,
+    Path(node): Path<NodeId>,
+) -> Result<Json<Done>, HttpError> {
+    admin.group()?.members().remove(node).await.map(|()| Json(Done {}))
+}
+
+pub(super) async fn lead(
+    State(admin): State<Arc<AdminState>>,
+    Path(node): Path<NodeId>,
+) -> Result<Json<Done>, HttpError> {
+    admin.group()?.members().make_leader(node).await.map(|()| Json(Done {}))
+}
+
+pub(super) async fn drain(
+    State(admin): State<Arc<AdminState>>,
+    JsonBody(drain): JsonBody<Drain>,
+) -> Result<Json<Drain>, HttpError> {
+    admin.group()?.members().set_drained(drain.drained);
+    Ok(Json(drain))
+}
+
+impl Members {
+    /// Lists the members and the invited nodes.
+    pub async fn list(&self) -> Result<Vec<MemberStatus>, HttpError> {
+        let plan = self.plan().await?;
+        let membership = self.node.consensus.membership();
+        let seen = self.seen(&plan, &membership);
+        let nodes: BTreeSet<NodeId> =
+            plan.members.keys().chain(membership.members.keys()).copied().collect();
+        let status = |id| MemberStatus {
+            id,
+            voter: membership.voters.contains(id),
+            answers: seen.answering.contains(&id),
+            behind: seen.behind.get(&id).copied().filter(|_| membership.members.contains_key(&id)),
+            note: seen.note(id),
+        };
+        Ok(nodes.into_iter().map(status).collect())
+    }
+
+    /// Reserves an id for a new node, and makes a token with which the node can join.
+    pub async fn invite(&self, replaces: Option<NodeId>) -> Result<Invitation, HttpError> {
+        let secret: [u8; 16] = self.node.driver.random();
+        let members = self.node.consensus.members().into_values();
+        let members = members.filter_map(|member| member.raft.parse().ok()).collect();
+        let mut token = JoinToken { node: 0, secret, members };
+        let join_until_us = self.token_start_us() + INVITATION_TIME.as_micros() as u64;
+        let plan = self
+            .change_plan(|plan| {
+                let is_planned = |node: &NodeId| plan.members.contains_key(node);
+                if let Some(node) = replaces.filter(|node| !is_planned(node)) {
+                    return Err(unknown_node(node));
+                }
+                if plan.members.len() >= NODES_MAX {
+                    let message = format!("the cluster has {NODES_MAX} nodes already");
+                    return Err(HttpError::conflict(ErrorCode::TooManyNodes, message));
+                }
+                // A new token for the same place replaces an earlier one that nobody has used.
+                let joined = self.node.consensus.members();
+                plan.members.retain(|node, planned| {
+                    replaces.is_none_or(|old| planned.replaces != old) || joined.contains_key(node)
+                });
+                let invited = PlannedMember {
+                    join_key: token.key(),
+                    join_until_us,
+                    replaces: replaces.unwrap_or(0),
+                };
+                plan.members.insert(plan.next_node, invited);
+                plan.next_node += 1;
+                Ok(())
+            })
+            .await?;
+        token.node = plan.next_node - 1;
+        Ok(Invitation {
+            node_id: token.node,
+            join: token.to_string(),
+            valid_until: rfc3339(join_until_us),
+        })
+    }
+
+    /// Removes a node from the plan. Refuses if too few of the other voters answer.
+    pub async fn remove(&self, node: NodeId) -> Result<(), HttpError> {
+        self.change_plan(|plan| {
+            if plan.members.remove(&node).is_none() {
+                return Err(unknown_node(node));
+            }
+            let membership = self.node.consensus.membership();
+            let seen = self.seen(plan, &membership);
+            let voters = membership.voters.newest();
+            let left: BTreeSet<NodeId> =
+                voters.into_iter().filter(|voter| plan.members.contains_key(voter)).collect();
+            let (answering, silent): (Vec<_>, Vec<_>) =
+                left.iter().partition(|voter| seen.answering.contains(voter));
+            if membership.voters.contains(node) && answering.len() <= left.len() / 2 {
+                return Err(would_stop(node, answering.len(), &silent));
+            }
+            Ok(())
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Makes a voter the leader.
+    pub async fn make_leader(&self, node: NodeId) -> Result<(), HttpError> {
+        let consensus = &self.node.consensus;
+        consensus.read_index().await.map_err(|_| consensus.not_leader())?;
+        if node == self.node.id() {
+            return Ok(());
+        }
+        let status = consensus.status();
+        let refuse = |problem: &str| {
+            Err(HttpError::conflict(ErrorCode::CannotLead, format!("node {node} {problem}")))
+        };
+        if !status.voters.newest().contains(&node) {
+            return refuse("has no vote, so it cannot lead");
+        }
+        if !status.answering.contains(&node) {
+            return refuse("does not answer");
+        }
+        if consensus.voter_reports().get(&node).is_some_and(|report| report.is_drained) {
+            return refuse("is drained: `quorate cluster drain --off` ends that");
+        }
+        if status.missing_entries(node) > LAG_MAX {
+            return refuse("lacks too many log entries: try again when it has copied them");
+        }
+        self.transfer_to(&BTreeSet::from([node])).await.map_err(|problem| {
+            HttpError::unavailable(ErrorCode::OutcomeUnknown, problem)
+                .hint("see `quorate cluster status`")
+        })?;
+        // Another node with a longer log can win the election.
+        if consensus.leadership().leader != Some(node) {
+            return refuse("was not elected: try again");
+        }
+        Ok(())
+    }
+
+    /// Makes the node transfer leadership whenever another voter can lead, or ends that.
+    pub fn set_drained(&self, is_drained: bool) {
+        tracing::info!(is_drained, "an operator has drained this node, or ended that");
+        self.is_drained.send_replace(is_drained);
+    }
+
+    /// Returns the newest plan.
+    async fn plan(&self) -> Result<MembershipPlan, HttpError> {
+        let consensus = &self.node.consensus;
+        consensus.read_index().await.map_err(|_| consensus.not_leader())?;
+        let plan = query::membership_plan(&*self.node.state.view())?;
+        plan.filter(|plan| plan.cluster == self.node.local_node.cluster()).ok_or_else(|| {
+            let message = "the cluster has just begun, or some nodes run an older release";
+            HttpError::unavailable(ErrorCode::Busy, message)
+                .hint("try again when all nodes are upgraded")
+        })
+    }
+
+    /// Changes the plan, and returns the new one. `change` runs again if the plan changed meanwhile.
+    async fn change_plan(
+        &self,
+        change: impl Fn(&mut MembershipPlan) -> Result<(), HttpError>,
+    ) -> Result<MembershipPlan, HttpError> {
+        loop {
+            let mut plan = self.plan().await?;
+            change(&mut plan)?;
+            plan.version += 1;
+            let is_changed = self.propose(plan.clone()).await.map_err(|error| match error {
+                ProposeError::Discarded => {
+                    let message = "the leader changed, so the members may or may not change";
+                    HttpError::unavailable(ErrorCode::OutcomeUnknown, message)
+                        .hint("see `quorate cluster status`")
+                }
+                ProposeError::NotLeader | ProposeError::Level { .. } | ProposeError::Stopped(_) => {
+                    self.node.consensus.not_leader().into()
+                }
+            })?;
+            if is_changed {
+                return Ok(plan);
+            }
+        }
+    }
+}
+
+fn unknown_node(node: NodeId) -> HttpError {
+    HttpError::conflict(ErrorCode::NodeUnknown, format!("the cluster has no node {node}"))
+        .hint("`quorate cluster status` lists the nodes")
+}
+
+/// Returns the error if the other voters would have no majority that answers.
+fn would_stop(node: NodeId, answering: usize, silent: &[&NodeId]) -> HttpError {
+    let names: Vec<String> = silent.iter().map(|silent| format!("node {silent}")).collect();
+    let message = match silent.first() {
+        None => format!("node {node} is the only voter, so the cluster would end"),
+        Some(_) => format!(
+            "without node {node} only {answering} of {} voters would answer, and nothing could be \
+             written: {} is silent",
+            answering + silent.len(),
+            names.join(" and "),
+        ),
+    };
+    let hint = match silent.first() {
+        None => "add another node first: `quorate cluster token`".to_owned(),
+        Some(silent) => {
+            format!(
+                "start node {silent}, or replace it first: `quorate cluster token --replaces {silent}`"
+            )
+        }
+    };
+    HttpError::conflict(ErrorCode::MajorityLost, message).hint(&hint)
+}

@@ -1,0 +1,587 @@
+//! `/v1/modules`: uploads modules, tries them out, activates them, and shows what they logged.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use quorate_core::module::{Manifest, ModuleHash};
+use quorate_core::query;
+use quorate_core::records::{Activation, ActivationKind, MigrationPhase};
+use quorate_core::state::{Fault, StateView};
+use quorate_core::stored_modules;
+use quorate_engine::LogLevel;
+use serde::{Deserialize, Serialize};
+use tokio::sync::SemaphorePermit;
+
+use super::request::{JsonBody, Params, is_default, wait_time};
+use super::{AdminState, ErrorCode, HttpError};
+use crate::modules::{
+    ActivationOutcome, ActivationRequest, DryRunReport, Error, FailedActivation, Loader, LogLine,
+    LogSelection, Mode, ModuleLog, ModuleLogEvent, Quorum, export_name,
+};
+use crate::raft_group::RaftGroup;
+use crate::text::{self, unhex};
+
+/// Longest argument of `quorate_init` or `quorate_migrate`, in bytes.
+pub const ARGUMENT_BYTES_MAX: usize = 64 << 10;
+/// Most log lines in one response.
+const LINES_MAX: usize = 1000;
+/// Time for a dry run to check the data, unless the request has `wait-ms`.
+const CHECK_TIME_DEFAULT: Duration = Duration::from_secs(10);
+/// The whole dry run must end before the server closes its connection, after six minutes.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(240);
+
+/// The modules of the cluster, as one node sees them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub struct ModuleOverview {
+    /// The state has at least the entries up to here.
+    #[serde(with = "text")]
+    pub applied_index: u64,
+    /// Hash of the active module. Null before the first.
+    pub active: Option<String>,
+    /// Hash of the previously active module, which a rollback activates.
+    pub previous: Option<String>,
+    /// The running migration. Commands wait until it has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<ModuleMigration>,
+    /// Activations, oldest first. The state keeps a limited number.
+    pub history: Vec<ModuleActivation>,
+    /// Stored modules, in order of hash.
+    pub kept: Vec<KeptModule>,
+    /// Failed activations, oldest first. Not replicated: this node saw them since its process
+    /// began.
+    pub refused: Vec<FailedActivationInfo>,
+}
+
+/// A migration that runs in steps.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ModuleMigration {
+    /// Hash of the module that becomes active if the migration succeeds.
+    pub hash: String,
+    /// Number of the next step. Steps that undo the migration count as well.
+    pub step: u32,
+    /// The migration failed or was aborted, and its writes are being undone.
+    pub undoing: bool,
+}
+
+/// An entry that activated a module.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub struct ModuleActivation {
+    #[serde(with = "text")]
+    pub index: u64,
+    /// Replicated time, RFC 3339.
+    pub time: String,
+    pub hash: String,
+    pub name: String,
+    pub version: String,
+    pub state_version: u32,
+    /// `install`, `change` or `reinstall`.
+    pub activation_kind: String,
+    /// Hash of the module that was active before.
+    pub replaced: Option<String>,
+    /// The code is still stored, so the module can be activated again.
+    pub kept: bool,
+}
+
+/// A stored module.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct KeptModule {
+    pub hash: String,
+    /// Absent for a module that was never active, like the next two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_version: Option<u32>,
+    /// Bytes stored so far.
+    pub bytes: u64,
+    /// Chunks stored so far.
+    pub chunks: u32,
+    pub chunks_total: u32,
+    /// On this node: `ready`, `loaded-when-needed` or `incomplete`.
+    pub readiness: String,
+}
+
+/// An activation that failed and left the state unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct FailedActivationInfo {
+    /// Index of the entry.
+    #[serde(with = "text")]
+    pub index: u64,
+    pub hash: String,
+    /// A stable slug.
+    pub code: String,
+    pub message: String,
+    /// Panics and traps that this node saw.
+    pub lines: Vec<ModuleLine>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct UploadedModuleInfo {
+    pub hash: String,
+    pub name: String,
+    pub version: String,
+    pub state_version: u32,
+    pub chunks: u32,
+    /// Chunks that this upload added. The others were stored already.
+    pub stored: u32,
+}
+
+/// Options of an activation. Every field may be absent.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct ActivationOptions {
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mode: Mode,
+    /// Hash of the module that must be active now, or nothing is done. If absent, any module may
+    /// be.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected: Option<String>,
+    /// Accepts a majority of ready nodes instead of all.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub force: bool,
+    /// With `force`: fails if nodes still compile the module when the time is over. The client can
+    /// then wait for them with another request.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub wait_on: bool,
+    /// Time for the nodes to get ready, at most 30 s.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub wait_ms: u64,
+    /// The argument of `quorate_init` or `quorate_migrate`, in hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub argument: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ActivatedModuleInfo {
+    pub hash: String,
+    /// Index of the entry that activated the module.
+    #[serde(with = "text")]
+    pub index: u64,
+    /// `activated`, `already-active` or `migration-aborted`.
+    pub outcome: String,
+}
+
+/// Log lines of one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ModuleLines {
+    #[serde(with = "text")]
+    pub node: u64,
+    /// The `after` of the next request.
+    #[serde(with = "text")]
+    pub next: u64,
+    /// Oldest first.
+    pub lines: Vec<ModuleLine>,
+}
+
+/// A line that a module logged, or a panic or trap.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ModuleLine {
+    /// Counts the lines of this process from 1.
+    #[serde(with = "text")]
+    pub number: u64,
+    /// The node's clock, RFC 3339.
+    pub time: String,
+    /// Hash of the module.
+    pub module: String,
+    /// The operation, as `INDEX:POSITION` in the log. Absent for queries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entry: Option<String>,
+    /// `log`, `dropped`, `panic` or `trap`.
+    pub kind: String,
+    /// `error`, `warn`, `info`, `debug` or `trace`. Only for the kind `log`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<String>,
+    /// The text of a line or panic, the slug of a trap, or the number of dropped lines.
+    pub text: String,
+    /// Source file of a `panic`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// Line in that file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub line: Option<u32>,
+    /// Export in which a `trap` happened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub export: Option<String>,
+    /// The module's functions at a `trap`, innermost first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backtrace: Vec<String>,
+    /// Fuel that the trapped call used. Absent for queries, like `fuel_max`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fuel: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fuel_max: Option<u64>,
+}
+
+pub(super) async fn overview(
+    State(admin): State<Arc<AdminState>>,
+) -> Result<Json<ModuleOverview>, HttpError> {
+    let group = admin.group()?;
+    let view = group.state().view();
+    let index = view.applied_index();
+    let (loader, log) = (group.modules().loader().clone(), admin.module_log.clone());
+    let read = move || module_overview(index, &*view, &loader, &log);
+    Ok(Json(admin.driver.blocking(read).await?))
+}
+
+pub(super) async fn upload(
+    State(admin): State<Arc<AdminState>>,
+    body: Body,
+) -> Result<Json<UploadedModuleInfo>, HttpError> {
+    let group = admin.group()?;
+    let _permit = upload_permit(&admin)?;
+    let code = module_bytes(group, body, 0).await?;
+    let uploaded = group.modules().upload(code).await?;
+    Ok(Json(UploadedModuleInfo {
+        hash: uploaded.hash.to_string(),
+        name: uploaded.manifest.name,
+        version: uploaded.manifest.version,
+        state_version: uploaded.manifest.state_version,
+        chunks: uploaded.chunks,
+        stored: uploaded.stored,
+    }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct DryRunParams {
+    #[serde(default)]
+    mode: Mode,
+    /// Length of the argument, which follows the module in the body.
+    #[serde(default)]
+    argument_bytes: usize,
+    /// Time for the check of the data.
+    wait_ms: Option<u64>,
+}
+
+pub(super) async fn dry_run(
+    State(admin): State<Arc<AdminState>>,
+    Params(params): Params<DryRunParams>,
+    body: Body,
+) -> Result<Json<DryRunReport>, HttpError> {
+    let argument_bytes = params.argument_bytes;
+    if argument_bytes > ARGUMENT_BYTES_MAX {
+        return Err(argument_too_long());
+    }
+    let group = admin.group()?;
+    let _permit = upload_permit(&admin)?;
+    let mut code = module_bytes(group, body, argument_bytes).await?;
+    let Some(code_bytes) = code.len().checked_sub(argument_bytes) else {
+        let message = format!("the body is shorter than its argument of {argument_bytes} bytes");
+        return Err(HttpError::invalid(message));
+    };
+    let argument = code.split_off(code_bytes);
+    let check_time = params.wait_ms.map_or(CHECK_TIME_DEFAULT, Duration::from_millis);
+    let check_time = check_time.min(CHECK_TIME_MAX);
+    Ok(Json(group.modules().dry_run(code, params.mode, argument, check_time).await?))
+}
+
+pub(super) async fn activate(
+    State(admin): State<Arc<AdminState>>,
+    Path(hash): Path<String>,
+    JsonBody(options): JsonBody<ActivationOptions>,
+) -> Result<Json<ActivatedModuleInfo>, HttpError> {
+    let argument = unhex(options.argument.as_deref().unwrap_or_default());
+    let argument = argument.ok_or_else(|| HttpError::invalid("the argument is not hexadecimal"))?;
+    if argument.len() > ARGUMENT_BYTES_MAX {
+        return Err(argument_too_long());
+    }
+    let request = ActivationRequest {
+        hash: module_hash(&hash)?,
+        mode: options.mode,
+        expected: options.expected.as_deref().map(module_hash).transpose()?,
+        quorum: match (options.force, options.wait_on) {
+            (true, false) => Quorum::Majority,
+            (true, true) => Quorum::MajorityOnceCompiled,
+            (false, _) => Quorum::All,
+        },
+        wait: wait_time(options.wait_ms),
+        argument,
+    };
+    let activated = admin.group()?.modules().activate(&request).await?;
+    let outcome = match activated.outcome {
+        ActivationOutcome::Activated => "activated",
+        ActivationOutcome::AlreadyActive => "already-active",
+        ActivationOutcome::MigrationAborted => "migration-aborted",
+    };
+    Ok(Json(ActivatedModuleInfo {
+        hash: activated.hash.to_string(),
+        index: activated.index,
+        outcome: outcome.to_owned(),
+    }))
+}
+
+/// Returns the schema of a stored module, or of the module `active`.
+pub(super) async fn schema(
+    State(admin): State<Arc<AdminState>>,
+    Path(hash): Path<String>,
+) -> Result<Json<serde_json::Value>, HttpError> {
+    let view = admin.group()?.state().view();
+    let module = if hash == "active" { None } else { Some(module_hash(&hash)?) };
+    let schema = admin.driver.blocking(move || quorate_http::stored_schema(&*view, module)).await?;
+    let schema = schema.ok_or_else(|| {
+        HttpError::new(
+            StatusCode::NOT_FOUND,
+            ErrorCode::NoSchema,
+            "there is no module with a schema",
+        )
+        .hint("build it with `quorate module build`, and deploy it again")
+    })?;
+    Ok(Json(schema.document().clone()))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct LogParams {
+    #[serde(default)]
+    after: u64,
+    #[serde(default)]
+    since_us: u64,
+    module: Option<String>,
+    #[serde(default)]
+    wait_ms: u64,
+    limit: Option<usize>,
+}
+
+pub(super) async fn log(
+    State(admin): State<Arc<AdminState>>,
+    Params(params): Params<LogParams>,
+) -> Result<Json<ModuleLines>, HttpError> {
+    let limit = params.limit.unwrap_or(LINES_MAX);
+    if !(1..=LINES_MAX).contains(&limit) {
+        return Err(HttpError::invalid(format!("limit must be between 1 and {LINES_MAX}")));
+    }
+    let mut newest = admin.module_log.newest();
+    let selection = LogSelection {
+        // A restarted process counts from 1 again. A client that followed the old process gets
+        // all lines of the new one.
+        after: if params.after > *newest.borrow() { 0 } else { params.after },
+        since_us: params.since_us,
+        module: params.module.as_deref().map(module_hash).transpose()?,
+        limit,
+    };
+    let timeout = admin.driver.sleep(wait_time(params.wait_ms));
+    tokio::pin!(timeout);
+    loop {
+        let seen = *newest.borrow_and_update();
+        let lines = admin.module_log.select(&selection);
+        let is_over = if lines.is_empty() {
+            tokio::select! {
+                () = &mut timeout => true,
+                changed = newest.changed() => changed.is_err(),
+            }
+        } else {
+            true
+        };
+        if is_over {
+            let last = lines.last().map_or(0, |last| last.number);
+            let is_full = lines.len() == limit;
+            return Ok(Json(ModuleLines {
+                node: admin.node,
+                next: if is_full { last } else { seen.max(last).max(selection.after) },
+                lines: lines.into_iter().map(log_line).collect(),
+            }));
+        }
+    }
+}
+
+impl From<Error> for HttpError {
+    fn from(error: Error) -> Self {
+        let status = match error {
+            Error::NotLeader(not_leader) => return not_leader.into(),
+            Error::Fault(fault) => return fault.into(),
+            Error::NotRunning => return Self::not_running(),
+            Error::Busy | Error::NotReady(_) | Error::OutcomeUnknown => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            Error::Rejected { .. } | Error::NodeRejects { .. } => StatusCode::UNPROCESSABLE_ENTITY,
+            Error::Unknown(_) => StatusCode::NOT_FOUND,
+            Error::NoRoom
+            | Error::Incomplete(_)
+            | Error::Superseded { .. }
+            | Error::OtherName { .. }
+            | Error::NotEmpty { .. }
+            | Error::NoMigration { .. }
+            | Error::Migrating
+            | Error::MigrationAborted
+            | Error::NotActivated(_) => StatusCode::CONFLICT,
+        };
+        let response = Self::of_module(status, &error);
+        match error.hint() {
+            Some(hint) => response.hint(hint),
+            None => response,
+        }
+    }
+}
+
+fn module_hash(text: &str) -> Result<ModuleHash, HttpError> {
+    let hash = unhex(text).and_then(|bytes| bytes.try_into().ok()).map(ModuleHash);
+    hash.ok_or_else(|| HttpError::invalid(format!("{text} is not the SHA-256 of a module")))
+}
+
+fn argument_too_long() -> HttpError {
+    HttpError::invalid(format!("the argument is longer than {ARGUMENT_BYTES_MAX} bytes"))
+}
+
+/// Limits the modules that are in memory as a whole.
+fn upload_permit(admin: &AdminState) -> Result<SemaphorePermit<'_>, HttpError> {
+    admin.uploads.try_acquire().map_err(|_| Error::Busy.into())
+}
+
+/// Receives a module and `more` bytes behind it. Stops as soon as the module is too large.
+async fn module_bytes(group: &RaftGroup, body: Body, more: usize) -> Result<Vec<u8>, HttpError> {
+    let bytes_max = query::limits(&*group.state().view())?.module.module_bytes_max;
+    let limit = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+    let body = Limited::new(body, limit.saturating_add(more)).collect().await;
+    let body = body.map_err(|error| {
+        if error.is::<LengthLimitError>() {
+            let message = format!("the module is longer than {bytes_max} bytes (module-too-large)");
+            HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::ModuleRejected, message)
+        } else {
+            HttpError::invalid(error)
+        }
+    })?;
+    Ok(body.to_bytes().to_vec())
+}
+
+fn module_overview(
+    index: u64,
+    state: &dyn StateView,
+    loader: &Loader,
+    log: &ModuleLog,
+) -> Result<ModuleOverview, Fault> {
+    let activations = stored_modules::activations(state)?;
+    let modules = stored_modules::modules(state)?;
+    let manifests: BTreeMap<ModuleHash, &Manifest> =
+        activations.iter().map(|(_, activation)| (activation.hash, &activation.manifest)).collect();
+    let kept = modules.iter().map(|(hash, record)| {
+        let manifest = manifests.get(hash);
+        let readiness = if record.present < record.total {
+            "incomplete"
+        } else if loader.is_ready(*hash) {
+            "ready"
+        } else {
+            "loaded-when-needed"
+        };
+        KeptModule {
+            hash: hash.to_string(),
+            name: manifest.map(|manifest| manifest.name.clone()),
+            version: manifest.map(|manifest| manifest.version.clone()),
+            state_version: manifest.map(|manifest| manifest.state_version),
+            bytes: record.bytes,
+            chunks: record.present,
+            chunks_total: record.total,
+            readiness: readiness.to_owned(),
+        }
+    });
+    let history = activations.iter().map(|(index, activation)| {
+        let is_kept = modules.iter().any(|(kept, _)| *kept == activation.hash);
+        module_activation(*index, activation, is_kept)
+    });
+    let migration = query::migration(state)?.map(|migration| ModuleMigration {
+        hash: migration.next.hash.to_string(),
+        step: migration.number,
+        undoing: migration.phase == MigrationPhase::Undoing,
+    });
+    Ok(ModuleOverview {
+        applied_index: index,
+        active: query::active_module(state)?.map(|active| active.hash.to_string()),
+        previous: stored_modules::previously_active_module(&activations)
+            .map(|hash| hash.to_string()),
+        migration,
+        history: history.collect(),
+        kept: kept.collect(),
+        refused: log.failed_activations().into_iter().map(failed_activation).collect(),
+    })
+}
+
+fn module_activation(index: u64, activation: &Activation, kept: bool) -> ModuleActivation {
+    let activation_kind = match activation.kind {
+        ActivationKind::Install => "install",
+        ActivationKind::Change => "change",
+        ActivationKind::Reinstall => "reinstall",
+    };
+    ModuleActivation {
+        index,
+        time: text::rfc3339(activation.time_us),
+        hash: activation.hash.to_string(),
+        name: activation.manifest.name.clone(),
+        version: activation.manifest.version.clone(),
+        state_version: activation.manifest.state_version,
+        activation_kind: activation_kind.to_owned(),
+        replaced: activation.replaced.map(|hash| hash.to_string()),
+        kept,
+    }
+}
+
+fn failed_activation(failed: FailedActivation) -> FailedActivationInfo {
+    FailedActivationInfo {
+        index: failed.index,
+        hash: failed.module.to_string(),
+        code: failed.code.to_owned(),
+        message: failed.message,
+        lines: failed.lines.into_iter().map(log_line).collect(),
+    }
+}
+
+fn log_line(line: LogLine) -> ModuleLine {
+    let common = ModuleLine {
+        number: line.number,
+        time: text::rfc3339(line.time_us),
+        module: line.module.to_string(),
+        entry: line.place.map(|place| format!("{}:{}", place.index, place.position)),
+        ..ModuleLine::default()
+    };
+    match line.event {
+        ModuleLogEvent::Logged { level, text } => ModuleLine {
+            kind: "log".to_owned(),
+            level: Some(level_name(level).to_owned()),
+            text,
+            ..common
+        },
+        ModuleLogEvent::Dropped { lines } => {
+            ModuleLine { kind: "dropped".to_owned(), text: lines.to_string(), ..common }
+        }
+        ModuleLogEvent::Panicked { message, file, line } => ModuleLine {
+            kind: "panic".to_owned(),
+            text: message,
+            file: Some(file),
+            line: Some(line),
+            ..common
+        },
+        ModuleLogEvent::Trapped { trap, export, backtrace, fuel } => ModuleLine {
+            kind: "trap".to_owned(),
+            text: trap.slug().to_owned(),
+            export: Some(export_name(export).to_owned()),
+            backtrace,
+            fuel: fuel.map(|fuel| fuel.used),
+            fuel_max: fuel.map(|fuel| fuel.max),
+            ..common
+        },
+    }
+}
+
+fn level_name(level: LogLevel) -> &'static str {
+    match level {
+        LogLevel::Error => "error",
+        LogLevel::Warn => "warn",
+        LogLevel::Info => "info",
+        LogLevel::Debug => "debug",
+        LogLevel::Trace => "trace",
+    }
+}

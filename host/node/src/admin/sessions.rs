@@ -1,0 +1,230 @@
+//! `/v1/sessions`: lists, shows and closes sessions. Neither a secret nor its hash leaves the node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use quorate_core::entry::RequestNumbering;
+use quorate_core::query;
+use quorate_core::records::{SessionProfile, SessionProgress};
+use quorate_gateway::{CloseRefused, SessionStatus};
+use quorate_protocol::SessionId;
+use serde::{Deserialize, Serialize};
+
+use super::request::Params;
+use super::{AdminState, ErrorCode, HttpError};
+use crate::raft_group::RaftGroup;
+use crate::text;
+
+/// Most sessions in one response.
+pub const PAGE_SESSIONS_MAX: usize = 1000;
+/// A page ends once its sessions have this many bytes: capabilities can be long.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Some sessions, in order of id.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct SessionPage {
+    /// The state has at least the entries up to here.
+    #[serde(with = "text")]
+    pub applied_index: u64,
+    pub sessions: Vec<SessionInfo>,
+    /// The `after` of the next page. Absent on the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct SessionInfo {
+    pub id: String,
+    pub capabilities: BTreeMap<String, String>,
+    /// The session expires after this time without a message from its client.
+    pub timeout_ms: u32,
+    /// Grows with each connection of the client.
+    #[serde(with = "text")]
+    pub generation: u64,
+    /// The protocol version in which the session was created.
+    pub protocol_version: u8,
+    /// The greatest command id that was executed or voided.
+    #[serde(with = "text")]
+    pub last_executed: u64,
+    /// The client has the responses to all commands below this id, so their cached responses are
+    /// gone.
+    #[serde(with = "text")]
+    pub lowest_pending: u64,
+    pub cached_responses: u32,
+    pub cached_bytes: u64,
+    /// Requests to the client that it has not acknowledged.
+    pub pending_requests: u32,
+    pub pending_request_bytes: u64,
+    /// Replicated time, RFC 3339.
+    pub created_at: String,
+    /// Known only to the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub live: Option<LiveSessionInfo>,
+}
+
+/// The part of a session that is not replicated.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct LiveSessionInfo {
+    /// Routing id of the client's connection. Null while the client is not connected.
+    #[serde(with = "text::option")]
+    pub connection: Option<u64>,
+    /// Address of the client.
+    pub remote: Option<String>,
+    /// Time until the session expires, if its client stays silent.
+    pub expires_in_ms: u64,
+    /// Commands that are queued or in the log.
+    pub commands_in_flight: usize,
+    /// Queries that are queued or running.
+    pub queries_in_flight: usize,
+    /// Requests that were sent over this connection and not acknowledged.
+    pub requests_in_flight: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ClosedSession {
+    pub id: String,
+    /// Always `closed`.
+    pub outcome: String,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PageParams {
+    after: Option<String>,
+    limit: Option<usize>,
+}
+
+pub(super) async fn list(
+    State(admin): State<Arc<AdminState>>,
+    Params(params): Params<PageParams>,
+) -> Result<Json<SessionPage>, HttpError> {
+    let after = params.after.as_deref().map(session_id).transpose()?;
+    let limit = params.limit.unwrap_or(PAGE_SESSIONS_MAX);
+    if !(1..=PAGE_SESSIONS_MAX).contains(&limit) {
+        let message = format!("limit must be between 1 and {PAGE_SESSIONS_MAX}");
+        return Err(HttpError::invalid(message));
+    }
+    Ok(Json(admin.group()?.sessions(after, limit).await?))
+}
+
+pub(super) async fn show(
+    State(admin): State<Arc<AdminState>>,
+    Path(id): Path<String>,
+) -> Result<Json<SessionInfo>, HttpError> {
+    let id = session_id(&id)?;
+    Ok(Json(admin.group()?.session(id).await?))
+}
+
+pub(super) async fn close(
+    State(admin): State<Arc<AdminState>>,
+    Path(id): Path<String>,
+) -> Result<Json<ClosedSession>, HttpError> {
+    let id = session_id(&id)?;
+    admin.group()?.close_session(id).await?;
+    Ok(Json(ClosedSession { id: id.to_string(), outcome: "closed".to_owned() }))
+}
+
+fn session_id(text: &str) -> Result<SessionId, HttpError> {
+    text.parse().map_err(|_| HttpError::invalid(format!("{text} is not a session id")))
+}
+
+impl RaftGroup {
+    /// Lists at most `limit` sessions in order of id, beginning after `after`.
+    pub async fn sessions(
+        &self,
+        after: Option<SessionId>,
+        limit: usize,
+    ) -> Result<SessionPage, HttpError> {
+        let view = self.state().view();
+        let applied_index = view.applied_index();
+        let read = move || query::sessions(&*view, after, limit, PAGE_BYTES_MAX);
+        let page = self.node.driver.blocking(read).await?;
+        let ids = page.sessions.iter().map(|(id, ..)| *id).collect();
+        let live = self.gateway().sessions_among(ids).await.unwrap_or_default();
+        let mut live: BTreeMap<_, _> =
+            live.into_iter().map(|status| (status.session, status)).collect();
+        let sessions = page
+            .sessions
+            .into_iter()
+            .map(|(id, profile, progress)| session_info(id, profile, progress, live.remove(&id)))
+            .collect();
+        let next = page.next.map(|next| next.to_string());
+        Ok(SessionPage { applied_index, sessions, next })
+    }
+
+    pub async fn session(&self, id: SessionId) -> Result<SessionInfo, HttpError> {
+        let view = self.state().view();
+        let read = self.node.driver.blocking(move || query::session(&*view, id)).await?;
+        let (profile, progress) = read.ok_or_else(|| no_session(id))?;
+        let live = self.gateway().sessions_among(vec![id]).await;
+        Ok(session_info(id, profile, progress, live.unwrap_or_default().pop()))
+    }
+
+    /// Closes a session and returns once it has ended. Not cancel-safe: it may end all the same.
+    pub async fn close_session(&self, id: SessionId) -> Result<(), HttpError> {
+        let closed = self.gateway().close_session(id).await;
+        closed.map_err(|refused| match refused {
+            CloseRefused::NotLeader => self.consensus().not_leader().into(),
+            CloseRefused::NoSession => no_session(id),
+            CloseRefused::Continued => {
+                let message = "the session was not closed, because its client has just resumed it";
+                HttpError::conflict(ErrorCode::SessionContinued, message)
+                    .hint("close it again if it must end all the same")
+            }
+            CloseRefused::Busy => {
+                HttpError::unavailable(ErrorCode::Busy, "the node is too busy").hint("try again")
+            }
+            CloseRefused::Unknown => {
+                let message = "the leader changed, so the session may or may not be closed";
+                HttpError::unavailable(ErrorCode::OutcomeUnknown, message)
+                    .hint("check whether it still exists; closing it again does no harm")
+            }
+        })
+    }
+}
+
+fn no_session(id: SessionId) -> HttpError {
+    let message = format!("there is no session {id}");
+    HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NoSession, message)
+        .hint("`quorate session list` shows the sessions")
+}
+
+fn session_info(
+    id: SessionId,
+    profile: SessionProfile,
+    progress: SessionProgress,
+    live: Option<SessionStatus>,
+) -> SessionInfo {
+    SessionInfo {
+        id: id.to_string(),
+        capabilities: profile.capabilities,
+        timeout_ms: profile.timeout_ms,
+        generation: progress.generation.0,
+        protocol_version: match progress.numbering {
+            RequestNumbering::Any => 1,
+            RequestNumbering::Consecutive => 2,
+        },
+        last_executed: progress.last_executed.0,
+        lowest_pending: progress.lowest_pending.0,
+        cached_responses: progress.cached_responses,
+        cached_bytes: progress.cached_bytes,
+        pending_requests: progress.outbox,
+        pending_request_bytes: progress.outbox_bytes,
+        created_at: text::rfc3339(profile.created_us),
+        live: live.map(|status| LiveSessionInfo {
+            connection: status.connection.map(|connection| connection.0),
+            remote: status.remote,
+            expires_in_ms: u64::try_from(status.expires_in.as_millis()).unwrap_or(u64::MAX),
+            commands_in_flight: status.in_flight.commands,
+            queries_in_flight: status.in_flight.queries,
+            requests_in_flight: status.in_flight.requests,
+        }),
+    }
+}

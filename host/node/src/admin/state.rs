@@ -1,0 +1,125 @@
+//! State shared by the handlers of the admin API.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use quorate_core::module::Trap;
+use quorate_gateway::client_socket::ClientSocket;
+use quorate_raft::machine::ApplyStatus;
+use quorate_raft::network::tls::Tls;
+use quorate_runtime::drive::{Driver, Instant};
+use quorate_runtime::metrics::{Metrics, Slug, TrapCode};
+use tokio::sync::{Notify, Semaphore};
+
+use super::HttpError;
+use super::snapshots::ExportedSnapshots;
+use crate::config::Config;
+use crate::identity::NodeIdentity;
+use crate::modules::ModuleLog;
+use crate::raft_group::RaftGroup;
+
+/// Modules that are received or worked on at the same time. Each is in memory as a whole.
+const UPLOADS_MAX: usize = 2;
+/// Longest interval between two scrapes for which a failed node waits. Prometheus has 1 min by default.
+const SCRAPE_INTERVAL_MAX: Duration = Duration::from_secs(70);
+
+/// The node, as the admin API sees it. Exists before the node's files are open, so that operators
+/// can follow a long start.
+#[derive(Debug)]
+pub(crate) struct AdminState {
+    pub(super) node: u64,
+    pub(super) name: String,
+    pub(super) cluster_name: String,
+    pub(super) metrics: Metrics,
+    pub(super) driver: Driver,
+    pub(super) started_at: Instant,
+    pub(super) apply_status: Arc<ApplyStatus>,
+    pub(super) module_log: ModuleLog,
+    pub(super) snapshots: ExportedSnapshots,
+    pub(super) uploads: Semaphore,
+    /// Counts client connections.
+    pub(super) client_socket: Arc<dyn ClientSocket>,
+    pub(super) identity: Option<NodeIdentity>,
+    scraped: Notify,
+    /// Set once the node has started.
+    group: OnceLock<Arc<RaftGroup>>,
+}
+
+impl AdminState {
+    pub(crate) fn new(
+        node: u64,
+        config: &Config,
+        metrics: Metrics,
+        apply_status: Arc<ApplyStatus>,
+        module_log: ModuleLog,
+        client_socket: Arc<dyn ClientSocket>,
+        driver: Driver,
+    ) -> Self {
+        // Prometheus sees the first increase of a counter only if it has seen the counter at 0.
+        for trap in Trap::ALL {
+            metrics.module_traps.get_or_create(&TrapCode { code: Slug(trap.slug()) }).inc_by(0);
+        }
+        Self {
+            node,
+            name: config.node_name(node),
+            cluster_name: config.cluster.name.clone(),
+            metrics,
+            started_at: driver.now(),
+            apply_status,
+            module_log,
+            snapshots: ExportedSnapshots::new(node, driver.clone()),
+            uploads: Semaphore::new(UPLOADS_MAX),
+            client_socket,
+            identity: None,
+            scraped: Notify::new(),
+            group: OnceLock::new(),
+            driver,
+        }
+    }
+
+    pub(crate) fn with_identity(self, identity: Option<NodeIdentity>) -> Self {
+        Self { identity, ..self }
+    }
+
+    pub(super) fn certificate(&self) -> Option<Tls> {
+        self.identity.as_ref().map(|identity| identity.tls.borrow().clone())
+    }
+
+    /// Returns the reason why the identity files on disk cannot be loaded.
+    pub(super) fn identity_problem(&self) -> Option<String> {
+        self.identity.as_ref()?.problem()
+    }
+
+    pub(super) fn note_scrape(&self) {
+        self.scraped.notify_waiters();
+    }
+
+    /// Waits for the next scrape, if the data of this node differs from that of a majority. The node exits
+    /// then and never starts again, so no later scrape could see the counter.
+    pub(crate) async fn show_mismatch_to_monitoring(&self) {
+        if self.metrics.state_hash_mismatch.get() > 0 {
+            tokio::select! {
+                () = self.scraped.notified() => {}
+                () = self.driver.sleep(SCRAPE_INTERVAL_MAX) => {}
+            }
+        }
+    }
+
+    /// Tells the handlers that the node has started.
+    pub(crate) fn set_started(&self, group: Arc<RaftGroup>) {
+        // A node starts once.
+        let _ = self.group.set(group);
+    }
+
+    /// Returns the node once it has started, even if it has failed since.
+    pub(super) fn started(&self) -> Option<&RaftGroup> {
+        self.group.get().map(Arc::as_ref)
+    }
+
+    /// Returns the running node. Fails while the node starts. Also fails after a failure, because
+    /// the state may be wrong then.
+    pub(super) fn group(&self) -> Result<&RaftGroup, HttpError> {
+        let running = self.started().filter(|group| group.failure().get().is_none());
+        running.ok_or_else(HttpError::not_running)
+    }
+}

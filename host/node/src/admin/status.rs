@@ -1,0 +1,377 @@
+//! `/v1/status` and `/readyz`: how the node is doing.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Write as _};
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use quorate_core::query;
+use quorate_raft::machine::ApplyStatus;
+use quorate_raft::machine::consistency_checks::ConsistencyStatus;
+use quorate_raft::membership::Voters;
+use quorate_raft::types;
+use quorate_runtime::build::BuildInfo;
+use serde::{Deserialize, Serialize};
+
+use super::AdminState;
+use super::request::Params;
+use crate::health::Health;
+use crate::identity::{NodeIdentity, expiry_warning};
+use crate::raft_group::RaftGroup;
+use crate::text::{self, hex};
+
+/// A node that has more committed entries than this to apply is not ready.
+const APPLY_LAG_MAX: u64 = 1024;
+
+/// The node as it sees itself.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub struct Status {
+    #[serde(with = "text")]
+    pub node_id: u64,
+    pub name: String,
+    pub cluster_name: String,
+    /// Random id of the cluster, in hexadecimal. Null until the cluster is formed.
+    pub cluster_id: Option<String>,
+    pub role: Role,
+    /// Null unless the node is healthy.
+    #[serde(with = "text::option")]
+    pub leader: Option<u64>,
+    /// Absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
+    /// An operator does not want this node to lead.
+    #[serde(default)]
+    pub drained: bool,
+    #[serde(with = "text")]
+    pub term: u64,
+    /// 0 if the log is empty, as for the next two.
+    #[serde(with = "text")]
+    pub last_log_index: u64,
+    #[serde(with = "text")]
+    pub committed_index: u64,
+    #[serde(with = "text")]
+    pub applied_index: u64,
+    /// The active module. Null before the first.
+    pub module: Option<ModuleStatus>,
+    /// Number of sessions in the state.
+    pub sessions: u64,
+    /// Members of the cluster, by id.
+    pub members: Vec<MemberInfo>,
+    /// Hash of the state at `applied_index`, in hexadecimal.
+    pub hash: String,
+    pub uptime_seconds: f64,
+    /// Version of Quorate.
+    pub version: String,
+    /// The commit from which the binary was built.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
+    /// Hash of the list of clients and operators. Absent without an identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients_hash: Option<String>,
+    /// A warning that the identity files on disk cannot be loaded, so that the next start would fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<String>,
+    /// A warning that another cluster uses addresses of this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_cluster: Option<String>,
+    /// A warning that the disk is nearly full, or full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<String>,
+    /// A warning that the certificate of this node ends soon, or has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
+    /// Result of the newest consistency check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consistency_check: Option<ConsistencyCheckStatus>,
+}
+
+/// The result of a consistency check, which compares the stored data of all nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ConsistencyCheckStatus {
+    /// The entry at which the nodes were compared.
+    #[serde(with = "text")]
+    pub index: u64,
+    /// `agrees`, `differs` if a majority has other data than this node, or `undecided` if nodes
+    /// differ and no majority has the same data.
+    pub outcome: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    Leader,
+    Follower,
+    Candidate,
+    /// Receives the log and has no vote.
+    Learner,
+    /// Has stopped, or is not part of a cluster yet.
+    Stopped,
+    /// A role of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+impl fmt::Display for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Candidate => "candidate",
+            Self::Learner => "learner",
+            Self::Stopped => "stopped",
+            Self::Unknown => "unknown",
+        })
+    }
+}
+
+/// The active module.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ModuleStatus {
+    pub name: String,
+    pub version: String,
+    pub hash: String,
+    pub state_version: u32,
+}
+
+/// A member of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct MemberInfo {
+    #[serde(with = "text")]
+    pub id: u64,
+    /// Random id of the data directory, in hexadecimal.
+    pub incarnation: String,
+    /// Address for other nodes.
+    pub raft: String,
+    /// Address for clients.
+    pub client: String,
+    /// Address of the admin API, as `host:port`.
+    pub admin: String,
+    pub voter: bool,
+}
+
+pub(super) async fn status(State(admin): State<Arc<AdminState>>) -> Json<Status> {
+    Json(admin.status())
+}
+
+#[derive(Deserialize)]
+pub(super) struct ReadyParams {
+    verbose: Option<String>,
+}
+
+pub(super) async fn readyz(
+    State(admin): State<Arc<AdminState>>,
+    Params(params): Params<ReadyParams>,
+) -> (StatusCode, String) {
+    let is_verbose = params.verbose.is_some();
+    let (status, text) = readiness(&admin.checks().await, is_verbose);
+    if !is_verbose {
+        return (status, text);
+    }
+    let Status { certificate, identity, other_cluster, .. } = admin.status();
+    let warnings = [certificate, identity, other_cluster].into_iter().flatten();
+    (
+        status,
+        warnings
+            .map(|warning| format!("[!]{}\n", warning.replace('\n', " ")))
+            .chain([text])
+            .collect(),
+    )
+}
+
+/// A condition that must hold for the node to serve.
+struct Check {
+    name: &'static str,
+    /// A single line. `None` if the check succeeded.
+    failure: Option<String>,
+}
+
+impl Check {
+    fn new(name: &'static str, failure: Option<&str>) -> Self {
+        Self { name, failure: failure.map(|failure| failure.replace('\n', " ")) }
+    }
+}
+
+/// Lists the checks if one has failed, or if `is_verbose`.
+fn readiness(checks: &[Check], is_verbose: bool) -> (StatusCode, String) {
+    let is_ready = checks.iter().all(|check| check.failure.is_none());
+    let mut text = String::new();
+    for check in checks.iter().filter(|_| is_verbose || !is_ready) {
+        let name = check.name;
+        match &check.failure {
+            None => writeln!(text, "[+]{name} ok"),
+            Some(failure) => writeln!(text, "[-]{name} failed: {failure}"),
+        }
+        .expect("writing to a string cannot fail");
+    }
+    if is_ready {
+        (StatusCode::OK, text + "ok\n")
+    } else {
+        (StatusCode::SERVICE_UNAVAILABLE, text + "not ready\n")
+    }
+}
+
+impl AdminState {
+    fn status(&self) -> Status {
+        let mut status = Status {
+            node_id: self.node,
+            name: self.name.clone(),
+            cluster_name: self.cluster_name.clone(),
+            cluster_id: None,
+            role: Role::Stopped,
+            leader: None,
+            health: Some(Health::starting()),
+            drained: false,
+            term: 0,
+            last_log_index: 0,
+            committed_index: 0,
+            applied_index: 0,
+            module: None,
+            sessions: 0,
+            members: Vec::new(),
+            hash: hex(&[0; 32]),
+            uptime_seconds: self.driver.now().duration_since(self.started_at).as_secs_f64(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: Some(BuildInfo::current().commit.to_owned()),
+            clients_hash: self.identity.as_ref().map(NodeIdentity::clients_hash),
+            identity: self.identity_problem(),
+            other_cluster: None,
+            disk: None,
+            certificate: self.certificate_warning(),
+            consistency_check: consistency_check(&self.apply_status),
+        };
+        if let Some(group) = self.started() {
+            fill(&mut status, group);
+        }
+        status
+    }
+
+    fn certificate_warning(&self) -> Option<String> {
+        expiry_warning(&self.certificate()?, &self.driver)
+    }
+
+    async fn checks(&self) -> Vec<Check> {
+        let Some(group) = self.started() else {
+            return vec![Check::new("leader", Health::starting().problem.as_deref())];
+        };
+        let status = self.status();
+        let no_leader = status.health.as_ref().and_then(|health| health.problem.as_deref());
+        let no_leader = no_leader.or_else(|| {
+            group
+                .leads_without_serving()
+                .then_some("the node leads, but does not serve clients yet")
+        });
+        let cannot_read = match status.leader {
+            Some(leader) => leader == self.node && group.catch_up().await.is_err(),
+            None => true,
+        };
+        let no_module =
+            status.module.is_none().then(|| match self.apply_status.first_module_refused() {
+                Some(why) => {
+                    format!("no module is active: activating the module of [genesis] failed: {why}")
+                }
+                None => "no module is active".to_owned(),
+            });
+        let lag = status.committed_index.saturating_sub(status.applied_index);
+        let too_far_behind =
+            (lag > APPLY_LAG_MAX).then(|| format!("{lag} committed entries are not applied"));
+        let fault = group.failure().get().map(|fault| fault.message);
+        vec![
+            Check::new("leader", no_leader),
+            Check::new(
+                "linearizable_read",
+                cannot_read.then_some("no majority confirms the leader"),
+            ),
+            Check::new("module_loaded", no_module.as_deref()),
+            Check::new("disk_space", group.reserve().problem()),
+            Check::new("apply_lag", too_far_behind.as_deref()),
+            Check::new("no_fault", fault.as_deref()),
+        ]
+    }
+}
+
+fn fill(status: &mut Status, group: &RaftGroup) {
+    let cluster = group.log().identity().cluster;
+    status.cluster_id = (cluster != [0; 16]).then(|| hex(&cluster));
+    let raft = group.consensus().status();
+    status.role = match raft.role {
+        "leader" => Role::Leader,
+        "follower" => Role::Follower,
+        "candidate" => Role::Candidate,
+        "learner" if raft.voters.is_empty() => Role::Stopped,
+        "learner" => Role::Learner,
+        _ => Role::Stopped,
+    };
+    let health = group.health();
+    status.leader = health.leader;
+    status.health = Some(health);
+    status.drained = *group.members().is_drained.borrow();
+    status.other_cluster = group.other_cluster().map(|sighting| sighting.to_string());
+    status.term = raft.term;
+    status.last_log_index = raft.last_log_index.unwrap_or(0);
+    status.committed_index = raft.committed_index.unwrap_or(0);
+    status.applied_index = raft.applied_index.unwrap_or(0);
+    status.members = members(group.consensus().members(), &raft.voters);
+    status.disk = group.reserve().problem().map(str::to_owned);
+    let view = group.state().view();
+    if let Ok(meta) = query::meta(&*view) {
+        status.sessions = meta.sessions;
+        status.hash = hex(&meta.hash);
+    }
+    if let Ok(Some(active)) = query::active_module(&*view) {
+        status.module = Some(ModuleStatus {
+            name: active.manifest.name,
+            version: active.manifest.version,
+            hash: active.hash.to_string(),
+            state_version: active.manifest.state_version,
+        });
+    }
+}
+
+fn consistency_check(apply_status: &ApplyStatus) -> Option<ConsistencyCheckStatus> {
+    let outcome = apply_status.consistency_checks().status();
+    let (index, outcome) = match *outcome.borrow() {
+        ConsistencyStatus::Nothing => return None,
+        ConsistencyStatus::Agrees { index } => (index, "agrees"),
+        ConsistencyStatus::Undecided { index } => (index, "undecided"),
+        ConsistencyStatus::Differs { index } => (index, "differs"),
+    };
+    Some(ConsistencyCheckStatus { index, outcome: outcome.to_owned() })
+}
+
+fn members(nodes: BTreeMap<types::NodeId, types::Member>, voters: &Voters) -> Vec<MemberInfo> {
+    nodes
+        .into_iter()
+        .map(|(id, member)| MemberInfo {
+            id,
+            incarnation: hex(&member.incarnation),
+            raft: member.raft,
+            client: member.client,
+            admin: member.admin,
+            voter: voters.contains(id),
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readiness_lists_the_checks_if_one_fails() {
+        let mut checks = [Check::new("leader", None), Check::new("apply_lag", None)];
+        assert_eq!(readiness(&checks, false), (StatusCode::OK, "ok\n".to_owned()));
+        let listed = "[+]leader ok\n[+]apply_lag ok\nok\n".to_owned();
+        assert_eq!(readiness(&checks, true), (StatusCode::OK, listed));
+
+        checks[1] = Check::new("apply_lag", Some("812 entries\nbehind"));
+        let (status, text) = readiness(&checks, false);
+        assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(text, "[+]leader ok\n[-]apply_lag failed: 812 entries behind\nnot ready\n");
+    }
+}

@@ -1,0 +1,49 @@
+//! The parts of a node that its background tasks use.
+
+use std::sync::Arc;
+
+use quorate_core::module::Modules;
+use quorate_raft::local_node::LocalNode;
+use quorate_raft::machine::ApplyStatus;
+use quorate_raft::network::Transport;
+use quorate_raft::network::other_cluster::OtherCluster;
+use quorate_raft::types::NodeId;
+use quorate_raft::{Consensus, NodeFailure};
+use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::Metrics;
+use quorate_storage::disk::Disk;
+use quorate_storage::log::LogStore;
+use quorate_storage::reserve::Reserve;
+use quorate_storage::skips::Skips;
+use quorate_storage::state::StateStore;
+
+use crate::health::ReachedMembers;
+use crate::raft_group::Settings;
+
+/// The parts of a running node. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeContext {
+    pub(crate) settings: Arc<Settings>,
+    pub(crate) driver: Driver,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) log: LogStore,
+    pub(crate) state: StateStore,
+    pub(crate) reserve: Reserve,
+    pub(crate) skips: Skips,
+    pub(crate) consensus: Consensus,
+    pub(crate) modules: Arc<dyn Modules>,
+    pub(crate) local_node: LocalNode,
+    pub(crate) other_cluster: OtherCluster,
+    pub(crate) reached: ReachedMembers,
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) apply_status: Arc<ApplyStatus>,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) failure: Arc<NodeFailure>,
+}
+
+impl NodeContext {
+    /// Returns the id of this node.
+    pub(crate) fn id(&self) -> NodeId {
+        self.local_node.name().node
+    }
+}

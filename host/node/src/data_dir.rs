@@ -1,0 +1,130 @@
+//! Opens the two files of a node, or refuses them.
+
+use std::io;
+use std::sync::Arc;
+
+use quorate_core::state::Fault;
+use quorate_raft::types::NodeId;
+use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::{Metrics, observe};
+use quorate_storage::disk::Disk;
+use quorate_storage::log::{self, Commit, CommitObserver, ExpectedIdentity, LogStore};
+use quorate_storage::marker_file;
+use quorate_storage::state::StateStore;
+
+use crate::raft_group::{Error, Tuning};
+
+pub(crate) const LOG_FILE: &str = log::FILE;
+pub(crate) const STATE_FILE: &str = "state.redb";
+
+/// Marks a node whose data differs from that of a majority. The node does not start again.
+const DIFFERS_FILE: &str = "state.differs";
+
+/// Marks a data directory to which a snapshot is being restored.
+pub(crate) const RESTORING_FILE: &str = "restoring";
+/// Marks a node that has formed a cluster at the address of a member of another one.
+pub(crate) const SECOND_CLUSTER_FILE: &str = "second-cluster";
+
+/// The reason why a node with [`SECOND_CLUSTER_FILE`] does not run.
+pub(crate) const SECOND_CLUSTER: &str = "this node began with an empty data directory, but a running \
+    cluster has a member at its address. Put the data directory of this member back, or start this server \
+    with an empty one and a token of `quorate cluster token --replaces`";
+
+/// Refuses a data directory that a node must not start with.
+///
+/// # Errors
+/// [`Error::Marked`], or any I/O error.
+pub(crate) fn check_markers(disk: &dyn Disk) -> Result<(), Error> {
+    if disk.exists(RESTORING_FILE)? {
+        return Err(Error::Marked(
+            "`quorate snapshot restore` failed or was interrupted in this data directory. Run it again. For a \
+             new cluster without data, empty the directory instead",
+        ));
+    }
+    if disk.exists(SECOND_CLUSTER_FILE)? {
+        return Err(Error::Marked(SECOND_CLUSTER));
+    }
+    Ok(())
+}
+
+/// Writes [`DIFFERS_FILE`]. `index` is the entry of the consistency check that found the
+/// difference.
+///
+/// # Errors
+/// Any I/O error.
+pub(crate) fn mark_different(disk: &dyn Disk, index: u64) -> io::Result<()> {
+    marker_file::write(disk, DIFFERS_FILE, &index.to_string())
+}
+
+/// The fault of a node whose data differs from that of a majority.
+pub(crate) fn difference(index: u64) -> Fault {
+    Fault::for_operator(format!(
+        "{STATE_FILE} differs from what a majority of the nodes has stored, as of entry {index}. \
+         This node cannot take part any more. Keep its data directory for an analysis"
+    ))
+}
+
+/// Returns the id of the node in the log, or `None` if there is no log yet.
+///
+/// # Errors
+/// If the log cannot be read.
+pub(crate) fn node_id(disk: &dyn Disk) -> Result<Option<NodeId>, Error> {
+    Ok(log::identity(disk)?.map(|identity| identity.node))
+}
+
+/// Opens the log and the state, or creates them. Checks that they belong together.
+pub(crate) async fn open(
+    driver: &Driver,
+    disk: &Arc<dyn Disk>,
+    expected: &ExpectedIdentity,
+    tuning: &Tuning,
+    metrics: &Arc<Metrics>,
+) -> Result<(LogStore, StateStore), Error> {
+    if let Some(index) = marker_file::read(&**disk, DIFFERS_FILE)? {
+        return Err(Error::Differs(difference(index.parse().unwrap_or(0))));
+    }
+    if disk.exists(STATE_FILE)? && !disk.exists(LOG_FILE)? {
+        return Err(Error::NoLog);
+    }
+    let observer: Arc<dyn CommitObserver> = Arc::new(CommitTimes(Arc::clone(metrics)));
+    let log = LogStore::open(driver, &**disk, expected, tuning.log.clone(), Some(observer))?;
+    let durability = Arc::new(log.clone());
+    let state = StateStore::open(
+        Arc::clone(disk),
+        driver.clone(),
+        durability,
+        log.identity(),
+        tuning.state.clone(),
+    )?;
+    let last = log.bounds().last;
+    if let Some(applied) = state.applied()
+        && last.is_none_or(|last| last.index < applied.index)
+    {
+        if state.installed() != Some(applied) {
+            let last = last.map_or(0, |last| last.index);
+            return Err(Error::StateAhead { applied: applied.index, last });
+        }
+        // The process ended after it had installed a snapshot, and before it purged the log.
+        log.set_purge_floor(applied.index).await?;
+        log.purge(applied).await?;
+    }
+    if let Some(durable) = state.durable_applied() {
+        log.set_purge_floor(durable.index).await?;
+    }
+    Ok((log, state))
+}
+
+/// Measures the commits of the log.
+#[derive(Debug)]
+struct CommitTimes(Arc<Metrics>);
+
+impl CommitObserver for CommitTimes {
+    fn committed(&self, commit: Commit) {
+        observe(&self.0.log_fsync_duration, commit.took);
+    }
+}
+
+#[cfg(test)]
+mod pair_test;
+#[cfg(test)]
+mod power_loss_test;

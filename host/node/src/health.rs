@@ -1,0 +1,160 @@
+//! The verdict on the health of this node. Metrics, `/readyz`, the status and the log all show it.
+//!
+//! Raft remembers a leader until it elects the next one, which never happens without a majority. So the
+//! verdict comes only from recent contact.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_raft::NotLeader;
+use quorate_raft::network::peer_client::ask_read_index;
+use quorate_raft::types::NodeId;
+use serde::{Deserialize, Serialize};
+
+use crate::context::NodeContext;
+
+/// Pause between two updates of the metrics.
+const UPDATE_PAUSE: Duration = Duration::from_millis(200);
+/// Interval of the warnings while a problem lasts.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Time for a majority to confirm the leader, and for this node to apply what the leader had committed.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
+const CATCH_UP_STEP: Duration = Duration::from_millis(10);
+
+/// The verdict on a node: it is healthy if it is part of a cluster that can serve.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct Health {
+    /// The leader, if the node is healthy. The status has it in a field of its own.
+    #[serde(skip)]
+    pub leader: Option<NodeId>,
+    /// The reason why the node is not healthy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    pub voters: usize,
+    /// Voters that answer this node, including itself.
+    pub voters_answering: usize,
+}
+
+impl Health {
+    pub(crate) fn starting() -> Self {
+        Self { problem: Some("the node is still starting".to_owned()), ..Self::default() }
+    }
+}
+
+/// The members that answered when this node last asked all of them. Clones share the set.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReachedMembers(Arc<Mutex<BTreeSet<NodeId>>>);
+
+impl ReachedMembers {
+    pub(crate) fn set(&self, members: BTreeSet<NodeId>) {
+        *self.lock() = members;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A leader is healthy if a majority has acknowledged it within the longest election timeout. Another node
+/// must have heard the leader in this time. It must also reach a majority, because a leader without one
+/// goes on sending heartbeats.
+pub(crate) fn verdict(node: &NodeContext) -> Health {
+    let consensus = &node.consensus;
+    let age_max = node.settings.timing.election_max;
+    let leader = consensus.recent_leader(age_max);
+    let mut answering = if consensus.leadership().is_leader {
+        consensus.answering(age_max)
+    } else {
+        node.reached.lock().clone()
+    };
+    answering.extend(leader.into_iter().chain([node.id()]));
+    let voters = consensus.status().voters;
+    let all = voters.all();
+    let voters_answering = all.intersection(&answering).count();
+    let count = format!("{voters_answering} of {} voters answer", all.len());
+    let problem = if node.failure.get().is_some() {
+        Some("the node has failed".to_owned())
+    } else if voters.is_empty() {
+        Some("the node is not part of a cluster yet".to_owned())
+    } else if !voters.is_quorum(|voter| answering.contains(voter)) {
+        Some(format!("no majority: {count}"))
+    } else if leader.is_none() {
+        Some(format!("no contact with a leader, although {count}"))
+    } else if node.apply_status.consistency_checks().forbids_serving() {
+        Some("the data of the nodes differs".to_owned())
+    } else {
+        None
+    };
+    let leader = leader.filter(|_| problem.is_none());
+    Health { leader, problem, voters: all.len(), voters_answering }
+}
+
+/// Waits until this node has applied every command that was acknowledged before the call, as a query does.
+///
+/// # Errors
+/// If no majority confirms a leader, or this node is too far behind. Names the leader if it is another node.
+pub(crate) async fn catch_up(node: &NodeContext) -> Result<(), NotLeader> {
+    let NodeContext { consensus, driver, state, local_node, transport, .. } = node;
+    let unconfirmed = || NotLeader { leader: None, admin: None };
+    let leader = verdict(node).leader.ok_or_else(unconfirmed)?;
+    let caught_up = async {
+        if leader == node.id() {
+            return consensus.read_index().await.ok();
+        }
+        let member = consensus.members().remove(&leader)?;
+        let index = ask_read_index(local_node, &**transport, leader, &member).await.ok()?;
+        while state.applied().is_none_or(|applied| applied.index < index) {
+            driver.sleep(CATCH_UP_STEP).await;
+        }
+        Some(())
+    };
+    let caught_up = tokio::select! {
+        caught_up = caught_up => caught_up,
+        () = driver.sleep(CATCH_UP_TIME_MAX) => None,
+    };
+    caught_up.ok_or_else(|| consensus.not_leader())
+}
+
+/// Shows the verdict in the metrics and in the log. Never waits for the disk.
+pub(crate) async fn report(node: NodeContext) {
+    let (mut last, mut since, mut warned_at) = (None, node.driver.now(), None);
+    loop {
+        let (health, now) = (verdict(&node), node.driver.now());
+        update_metrics(&node, &health);
+        let Health { leader, problem, voters, voters_answering } = health;
+        let count = format!("{voters_answering} of {voters} voters answer");
+        let lacks_voter = leader == Some(node.id()) && voters_answering < voters;
+        let warning = problem.or_else(|| lacks_voter.then(|| format!("only {count}")));
+        if warning != last {
+            (last, since) = (warning, now);
+        }
+        match &last {
+            // An election or a restart is no reason for a warning.
+            Some(_) if now.saturating_duration_since(since) < node.settings.timing.election_max => {
+            }
+            Some(warning) => {
+                let is_due =
+                    |at| at < since || now.saturating_duration_since(at) >= WARNING_INTERVAL;
+                if warned_at.is_none_or(is_due) {
+                    tracing::warn!("{warning}; see `quorate explain cluster-unhealthy`");
+                    warned_at = Some(now);
+                }
+            }
+            None if warned_at.take().is_some() => tracing::info!("healthy again: {count}"),
+            None => {}
+        }
+        node.driver.sleep(UPDATE_PAUSE).await;
+    }
+}
+
+fn update_metrics(node: &NodeContext, health: &Health) {
+    let metrics = &node.metrics;
+    metrics.has_leader.set(health.leader.is_some().into());
+    metrics.is_leader.set((health.leader == Some(node.id())).into());
+    metrics.voters.set(health.voters as i64);
+    metrics.voters_answering.set(health.voters_answering as i64);
+    metrics.other_cluster.set(node.other_cluster.recent(node.driver.now()).is_some().into());
+    metrics.disk_low.set(node.reserve.is_low().into());
+}

@@ -1,0 +1,424 @@
+//! Replays recent commands and queries during a dry run, with the active and with the new module.
+//!
+//! - Commands since the newest flush run on the state of that flush. The active module must
+//!   reproduce the hashes of the state, or it is not deterministic.
+//! - Commands from before the flush, and recent queries, run on the newest state. So do later commands
+//!   if the first part is not possible.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::apply::EntryResult;
+use quorate_core::entry::{CommandHeader, Entry, Operation, RequestNumbering};
+use quorate_core::keys;
+use quorate_core::module::{ModuleHash, ModuleReturn};
+use quorate_core::query;
+use quorate_core::records::{Record as _, SessionProfile, SessionProgress, half_hash};
+use quorate_core::result::{OperationResult, Response};
+use quorate_core::state::{Fault, StateView};
+use quorate_engine::PayloadKind;
+use quorate_gateway::query_runner::Queries;
+use quorate_http::stored_schema;
+use quorate_protocol::v2::Outcome;
+use quorate_protocol::{CreationKey, RequestId, SessionId};
+use quorate_raft::NodeFailure;
+use quorate_storage::log::EntryKind;
+
+use super::added_fields::AddedFields;
+use super::scratch_state::ScratchState;
+use super::{AnswerDifference, DryRun, INDEX, ReplayReport};
+use crate::modules::error::Error;
+use crate::text::hex;
+
+/// Time for the commands since the flush, and again for those before it.
+const REPLAY_TIME_MAX: Duration = Duration::from_secs(10);
+/// Entries from before the flush whose commands are repeated.
+const REPEATED_ENTRIES_MAX: u64 = 256;
+/// Differences in the report. Others are only counted.
+const DIFFERENCES_MAX: usize = 20;
+/// Answers with new fields in the report.
+const EXTENSIONS_MAX: usize = 5;
+/// Bytes of a payload in the report.
+const DISPLAYED_BYTES_MAX: usize = 256;
+/// Time for a module to display one payload, in ticks of the query engine.
+const DISPLAY_TICKS: u64 = 5;
+
+impl DryRun<'_> {
+    /// Replays the log since the newest flush.
+    pub(super) async fn replay_since_flush(&self) -> Result<ReplayReport, Error> {
+        let flushed = self.deps.state.flushed();
+        let from = flushed.position().map_or(0, |position| position.index + 1);
+        let mut report = ReplayReport { from, to: from.saturating_sub(1), ..Default::default() };
+        report.stopped_because = self.replay_from(flushed, from, &mut report).await?;
+        report.complete = report.stopped_because.is_none() && report.diverged_at.is_none();
+        Ok(report)
+    }
+
+    /// Returns the index of the first entry that this node has not applied.
+    fn applied_end(&self) -> u64 {
+        self.deps.state.applied().map_or(0, |position| position.index + 1)
+    }
+
+    /// Returns the reason if not all commands were replayed.
+    async fn replay_from(
+        &self,
+        flushed: Arc<dyn StateView>,
+        from: u64,
+        report: &mut ReplayReport,
+    ) -> Result<Option<String>, Error> {
+        let end = self.applied_end();
+        let active_since = self.candidate.active.as_ref().map_or(0, |active| active.index);
+        if active_since >= from {
+            let why = "the active module is newer than the last flush";
+            return Ok(Some(format!("{why}: it became active at entry {active_since}")));
+        }
+        if self.deps.skips.newest(u64::MAX).is_some_and(|skipped| skipped >= from) {
+            return Ok(Some("operations were skipped since the last flush".to_owned()));
+        }
+        let comparison = match self.at_flush(flushed).await? {
+            Ok(comparison) => comparison,
+            Err(why) => return Ok(Some(format!("on the state of the last flush, {why}"))),
+        };
+        let deadline = self.deps.driver.now() + REPLAY_TIME_MAX;
+        let hashes = self.deps.apply_status.hashes();
+        let mut next = from;
+        while next < end {
+            let entries = self.deps.log.read_piece(next..end).await;
+            let entries = entries.map_err(|error| Fault::new(error.to_string()))?;
+            if entries.is_empty() {
+                return Ok(Some(format!("the log was purged up to entry {next}")));
+            }
+            for entry in entries {
+                if self.is_cancelled() {
+                    return Err(Error::Busy);
+                }
+                if self.deps.driver.now() >= deadline {
+                    return Ok(Some(format!("it took longer than {REPLAY_TIME_MAX:?}")));
+                }
+                let index = entry.position.index;
+                if entry.kind == EntryKind::Normal {
+                    // The copies have different modules, so this would have different effects.
+                    if Entry::may_activate_module(&entry.content) {
+                        return Ok(Some(format!("a deployment was tried at entry {index}")));
+                    }
+                    let known = hashes.binary_search_by_key(&index, |(index, _)| *index);
+                    let hash = known.ok().and_then(|at| hashes.get(at)).map(|(_, hash)| *hash);
+                    if !comparison.replay(index, decode(&entry.content)?, hash, report)? {
+                        return Ok(None);
+                    }
+                }
+                report.to = index;
+                next = index + 1;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Repeats commands from before the flush, and recent queries, on the newest state.
+    pub(super) async fn repeat_on(
+        &self,
+        mut newest: ReplayComparison<'_>,
+        report: &mut ReplayReport,
+    ) -> Result<(), Error> {
+        let deadline = self.deps.driver.now() + REPLAY_TIME_MAX;
+        let is_over = || self.deps.driver.now() >= deadline || self.is_cancelled();
+        let end = if report.complete { report.from } else { self.applied_end() };
+        // A skipped operation would panic again.
+        let after_skips = self.deps.skips.newest(u64::MAX).map_or(0, |index| index + 1);
+        let first = report.from.saturating_sub(REPEATED_ENTRIES_MAX);
+        let mut next = first.max(after_skips).max(self.deps.log.bounds().first);
+        while next < end && !is_over() {
+            let entries = self.deps.log.read_piece(next..end).await;
+            let entries = entries.map_err(|error| Fault::new(error.to_string()))?;
+            let Some(last) = entries.last() else { break };
+            next = last.position.index + 1;
+            for entry in entries {
+                if entry.kind == EntryKind::Normal && !is_over() {
+                    newest.repeat_commands(
+                        entry.position.index,
+                        decode(&entry.content)?,
+                        report,
+                    )?;
+                }
+            }
+        }
+        for query in self.deps.queries.recent() {
+            if !is_over() {
+                newest.compare_query(&query, report);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn decode(entry: &[u8]) -> Result<Entry, Fault> {
+    Entry::decode(entry).map_err(|error| Fault::new(error.to_string()))
+}
+
+/// Two copies of one state: `old` with the active module, `new` with the module that is tried out.
+pub(super) struct ReplayComparison<'a> {
+    dry_run: &'a DryRun<'a>,
+    old: Arc<ScratchState>,
+    new: Arc<ScratchState>,
+    added_fields: AddedFields,
+    /// Log index for the next repeated operation. Modules make ids from it.
+    next_index: u64,
+}
+
+impl<'a> ReplayComparison<'a> {
+    pub(super) fn new(
+        dry_run: &'a DryRun<'a>,
+        state: Arc<dyn StateView>,
+        new: Arc<ScratchState>,
+    ) -> Result<Self, Fault> {
+        let new_schema = stored_schema(&*new, Some(dry_run.candidate.hash))?;
+        let schemas = stored_schema(&*state, None)?.zip(new_schema);
+        let added = schemas.map(|(old, new)| AddedFields::between(old.document(), new.document()));
+        Ok(Self {
+            dry_run,
+            old: ScratchState::new(state),
+            new,
+            added_fields: added.unwrap_or_default(),
+            next_index: dry_run.applied_end(),
+        })
+    }
+
+    /// Returns the copy with the new module.
+    pub(super) fn new_state(&self) -> Arc<dyn StateView> {
+        self.new.clone()
+    }
+
+    /// Applies an entry to both copies.
+    fn apply(&self, index: u64, entry: &mut Entry) -> Result<[EntryResult; 2], Fault> {
+        let was = self.dry_run.apply(&self.old, index, entry)?;
+        // A command with an idempotency key names its module, and is refused by any other.
+        for operation in &mut entry.operations {
+            if let Operation::KeyedCommand { header, .. } = operation {
+                let is_for_active = header.module == self.active();
+                header.module =
+                    if is_for_active { self.dry_run.candidate.hash } else { self.active() };
+            }
+        }
+        Ok([was, self.dry_run.apply(&self.new, index, entry)?])
+    }
+
+    /// Replays an entry of the log. `hash` is the hash of the state after this entry, if it is known.
+    /// Returns false if the active module did not reproduce it.
+    fn replay(
+        &self,
+        index: u64,
+        mut entry: Entry,
+        hash: Option<[u8; 32]>,
+        report: &mut ReplayReport,
+    ) -> Result<bool, Error> {
+        let [was, would] = self.apply(index, &mut entry)?;
+        if hash.is_some_and(|hash| hash != was.hash) {
+            report.diverged_at = Some(index);
+            return Ok(false);
+        }
+        report.compared_hashes += u64::from(hash.is_some());
+        report.entries += 1;
+        report.fuel_was += was.stats.fuel;
+        report.fuel_would += would.stats.fuel;
+        report.traps_was += was.stats.traps.len() as u64;
+        report.traps_would += would.stats.traps.len() as u64;
+        let results = was.results.iter().zip(&would.results);
+        for ((position, operation), (was, would)) in (0..).zip(&entry.operations).zip(results) {
+            report.commands += u64::from(matches!(was, OperationResult::Responded { .. }));
+            // Other results are no answers to clients. An upload of the new module has different ones.
+            if matches!(
+                operation,
+                Operation::Command { .. }
+                    | Operation::KeyedCommand { .. }
+                    | Operation::CreateSession(_)
+            ) {
+                self.compare_results(index, position, [was, would], report);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Repeats the commands of an earlier entry, each as a new command.
+    fn repeat_commands(
+        &mut self,
+        index: u64,
+        entry: Entry,
+        report: &mut ReplayReport,
+    ) -> Result<(), Error> {
+        for (position, operation) in (0..).zip(entry.operations) {
+            let Some(again) = self.as_new(operation)? else { continue };
+            report.repeated += u64::from(!matches!(again, Operation::CreateSession(_)));
+            let [was, would] = self.apply(self.next_index, &mut self.dry_run.entry(again))?;
+            self.next_index += 1;
+            if let ([was], [would]) = (&*was.results, &*would.results) {
+                self.compare_results(index, position, [was, would], report);
+            }
+        }
+        Ok(())
+    }
+
+    /// Changes a command, so that it is executed again. Returns `None` for other operations, except for the
+    /// creation of a session that has ended: its commands may need its client and its capabilities.
+    fn as_new(&self, operation: Operation) -> Result<Option<Operation>, Fault> {
+        Ok(match operation {
+            Operation::Command { header: CommandHeader { session, .. }, payload } => {
+                let SessionProgress { generation, last_executed, .. } = self.revive(session)?;
+                let request = RequestId(last_executed.0.saturating_add(1));
+                let header =
+                    CommandHeader { session, generation, request, lowest_pending: request };
+                Some(Operation::Command { header, payload })
+            }
+            Operation::KeyedCommand { mut header, payload } => {
+                header.session.map(|session| self.revive(session)).transpose()?;
+                header.key = half_hash(&self.next_index.to_be_bytes());
+                header.module = self.active();
+                Some(Operation::KeyedCommand { header, payload })
+            }
+            Operation::CreateSession(new) if query::session(&*self.old, new.session)?.is_none() => {
+                Some(Operation::CreateSession(new))
+            }
+            _ => None,
+        })
+    }
+
+    /// Returns the progress of a session. Creates the session in both copies if it has ended.
+    fn revive(&self, session: SessionId) -> Result<SessionProgress, Fault> {
+        if let Some((_, progress)) = query::session(&*self.old, session)? {
+            return Ok(progress);
+        }
+        let progress = SessionProgress::new(RequestNumbering::Consecutive);
+        let profile = SessionProfile {
+            created_us: 0,
+            timeout_ms: self.dry_run.candidate.limits.session_timeout_ms,
+            creation_key: CreationKey([0; 16]),
+            secret_hash: [0; 32],
+            capabilities: BTreeMap::new(),
+        };
+        for copy in [&self.old, &self.new] {
+            copy.write([
+                (keys::profile(session), Some(profile.to_bytes().into())),
+                (keys::progress(session), Some(progress.to_bytes().into())),
+            ]);
+            copy.change_meta(|meta| meta.sessions += 1)?;
+        }
+        Ok(progress)
+    }
+
+    fn compare_query(&self, payload: &[u8], report: &mut ReplayReport) {
+        // A fault of a dry run must not stop the node, so it goes to another `Failure`.
+        let queries =
+            Queries::new(Arc::clone(&self.dry_run.deps.engine), Arc::<NodeFailure>::default());
+        let [was, would] = [&self.old, &self.new].map(|copy| {
+            let view: Arc<dyn StateView> = copy.clone();
+            queries.over(&view, INDEX, 0).answer(None, None, payload)
+        });
+        if [&was, &would].iter().any(|answer| matches!(answer, Outcome::Overloaded { .. })) {
+            return;
+        }
+        report.queries += 1;
+        if was != would {
+            let display = |answer: &Outcome, module| match answer {
+                Outcome::Success { payload } => {
+                    self.display_payload(module, PayloadKind::Answer, payload)
+                }
+                other => format!("{other:?}").chars().take(DISPLAYED_BYTES_MAX).collect(),
+            };
+            let is_extended = matches!(
+                (&was, &would),
+                (Outcome::Success { payload: was }, Outcome::Success { payload: would })
+                    if self.is_extended(was, would)
+            );
+            report.add_difference(is_extended, || AnswerDifference {
+                to: self.display_payload(self.active(), PayloadKind::Query, payload),
+                was: display(&was, self.active()),
+                would: display(&would, self.dry_run.candidate.hash),
+            });
+        }
+    }
+
+    fn compare_results(
+        &self,
+        index: u64,
+        position: u32,
+        [was, would]: [&OperationResult; 2],
+        report: &mut ReplayReport,
+    ) {
+        if was != would {
+            let is_extended = matches!(
+                (was, would),
+                (
+                    OperationResult::Responded { response: Response::Success(was), .. },
+                    OperationResult::Responded { response: Response::Success(would), .. },
+                ) if self.is_extended(was, would)
+            );
+            report.add_difference(is_extended, || AnswerDifference {
+                to: format!("{index}:{position}"),
+                was: self.display_result(was, self.active()),
+                would: self.display_result(would, self.dry_run.candidate.hash),
+            });
+        }
+    }
+
+    /// Returns true if the new module's payload only has more fields.
+    fn is_extended(&self, was: &[u8], would: &[u8]) -> bool {
+        // Only clients of a module with the codec `json` can skip a field that they do not know.
+        let active = self.dry_run.candidate.active.as_ref();
+        let texts = str::from_utf8(was).ok().zip(str::from_utf8(would).ok());
+        active.is_some_and(|active| active.manifest.codec == "json")
+            && texts.is_some_and(|(was, would)| self.added_fields.explain(was, would))
+    }
+
+    fn active(&self) -> ModuleHash {
+        let candidate = self.dry_run.candidate;
+        candidate.active.as_ref().map_or(candidate.hash, |active| active.hash)
+    }
+
+    fn display_result(&self, result: &OperationResult, module: ModuleHash) -> String {
+        let OperationResult::Responded { response, .. } = result else {
+            return format!("{result:?}").chars().take(DISPLAYED_BYTES_MAX).collect();
+        };
+        match response {
+            Response::Success(payload) => {
+                self.display_payload(module, PayloadKind::Response, payload)
+            }
+            Response::ApplicationError { code, payload } => {
+                let payload = self.display_payload(module, PayloadKind::ApplicationError, payload);
+                format!("error {code}: {payload}")
+            }
+            Response::Trapped(trap) => format!("trapped: {}", trap.slug()),
+            Response::Void => "void".to_owned(),
+        }
+    }
+
+    /// Displays a payload as JSON if the module can convert it, or else in hexadecimal.
+    fn display_payload(&self, module: ModuleHash, kind: PayloadKind, payload: &[u8]) -> String {
+        let limits = &self.dry_run.candidate.limits.module;
+        let engine = &self.dry_run.deps.engine;
+        let converted = engine.payload_to_json(module, limits, kind, payload, DISPLAY_TICKS);
+        let json = match converted.map(|ran| ran.outcome) {
+            Ok(Ok(ModuleReturn::Success(json))) => String::from_utf8(json).ok(),
+            _ => None,
+        };
+        let mut text = json.unwrap_or_else(|| hex(payload));
+        if text.len() > DISPLAYED_BYTES_MAX {
+            text.truncate(text.floor_char_boundary(DISPLAYED_BYTES_MAX));
+            text.push('…');
+        }
+        text
+    }
+}
+
+impl ReplayReport {
+    fn add_difference(&mut self, is_extended: bool, difference: impl FnOnce() -> AnswerDifference) {
+        let (count, shown, shown_max) = if is_extended {
+            (&mut self.extended, &mut self.extensions, EXTENSIONS_MAX)
+        } else {
+            (&mut self.differing, &mut self.differences, DIFFERENCES_MAX)
+        };
+        *count += 1;
+        if shown.len() < shown_max {
+            shown.push(difference());
+        }
+    }
+}

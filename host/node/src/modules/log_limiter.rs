@@ -1,0 +1,105 @@
+//! Limits how much modules can write to the log of a node.
+
+use std::time::Duration;
+
+use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink};
+use quorate_runtime::drive::Driver;
+use quorate_zmtp::RateLimit;
+
+use super::log::ModuleLog;
+
+const LINES_PER_SECOND: u64 = 50;
+const BYTES_PER_SECOND: u64 = 64 << 10;
+/// A burst may have as many lines and bytes as this time allows.
+const BURST: Duration = Duration::from_secs(10);
+
+/// Passes diagnostics of modules to `sink` at a limited rate, and counts the dropped ones.
+#[derive(Debug)]
+pub(crate) struct ModuleLogLimiter<D> {
+    driver: Driver,
+    sink: D,
+    /// Gets all diagnostics. It has its own limit.
+    module_log: ModuleLog,
+    limit: RateLimit,
+}
+
+impl<D: DiagnosticSink> ModuleLogLimiter<D> {
+    pub(crate) fn new(driver: Driver, sink: D, module_log: ModuleLog) -> Self {
+        let limit = RateLimit::with_burst(LINES_PER_SECOND, BURST, driver.now());
+        Self { driver, sink, module_log, limit }
+    }
+}
+
+fn length(diagnostic: &Diagnostic) -> usize {
+    match diagnostic {
+        Diagnostic::Logged { text, .. } => text.len(),
+        Diagnostic::Panicked { message, file, .. } => message.len() + file.len(),
+        Diagnostic::Trapped { backtrace, .. } => backtrace.iter().map(String::len).sum(),
+        _ => 0,
+    }
+}
+
+impl<D: DiagnosticSink> DiagnosticSink for ModuleLogLimiter<D> {
+    fn report(&self, origin: DiagnosticOrigin, diagnostic: Diagnostic) {
+        self.module_log.report(origin, diagnostic.clone());
+        let cost = Duration::from_secs_f64(length(&diagnostic) as f64 / BYTES_PER_SECOND as f64);
+        let Some(dropped) = self.limit.admit_with_cost(cost, self.driver.now()) else {
+            return;
+        };
+        if dropped > 0 {
+            tracing::warn!(target: "guest", dropped, "modules log too much; lines were dropped");
+        }
+        self.sink.report(origin, diagnostic);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use std::sync::{Arc, Mutex};
+
+    use quorate_core::module::ModuleHash;
+
+    use super::*;
+
+    #[derive(Debug, Clone, Default)]
+    struct Passed(Arc<Mutex<Vec<Diagnostic>>>);
+
+    impl DiagnosticSink for Passed {
+        fn report(&self, _: DiagnosticOrigin, diagnostic: Diagnostic) {
+            self.0.lock().unwrap().push(diagnostic);
+        }
+    }
+
+    fn log_line(limiter: &ModuleLogLimiter<Passed>, bytes: usize) {
+        let line =
+            Diagnostic::Logged { level: quorate_engine::LogLevel::Info, text: "x".repeat(bytes) };
+        limiter.report(ModuleHash([1; 32]).into(), line);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lines_over_the_rate_are_dropped() {
+        let driver = Driver::simulation(1, 0);
+        let passed = Passed::default();
+        let module_log = ModuleLog::new(driver.clone());
+        let limiter = ModuleLogLimiter::new(driver.clone(), passed.clone(), module_log);
+        let count = || passed.0.lock().unwrap().len() as u64;
+        (0..10_000).for_each(|_| log_line(&limiter, 10));
+        assert_eq!(count(), LINES_PER_SECOND * BURST.as_secs());
+        driver.sleep(Duration::from_secs(1)).await;
+        (0..10_000).for_each(|_| log_line(&limiter, 10));
+        assert_eq!(count(), LINES_PER_SECOND * (BURST.as_secs() + 1));
+        assert_eq!(limiter.limit.admit(driver.now() + BURST), Some(10_000 - LINES_PER_SECOND));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_lines_use_more_of_the_budget() {
+        let driver = Driver::simulation(1, 0);
+        let passed = Passed::default();
+        let module_log = ModuleLog::new(driver.clone());
+        let limiter = ModuleLogLimiter::new(driver, passed.clone(), module_log);
+        (0..10_000).for_each(|_| log_line(&limiter, 16 << 10));
+        assert_eq!(passed.0.lock().unwrap().len(), 40);
+    }
+}

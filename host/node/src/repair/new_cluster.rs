@@ -1,0 +1,278 @@
+//! Begins a new cluster with existing data: that of a stopped node (`quorate repair quorum`), or a
+//! snapshot (`quorate snapshot restore`).
+//!
+//! The new cluster has another id, and one member. Nodes of the old cluster cannot talk to it, even
+//! if they still run. Its first leader ends the old sessions before it serves clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use quorate_core::entry::{Entry, Operation};
+use quorate_core::module::Manifest;
+use quorate_core::query;
+use quorate_core::records::MembershipPlan;
+use quorate_core::snapshot::SnapshotSource;
+use quorate_core::state::{Fault, StateView};
+use quorate_raft::encoding::only_member;
+use quorate_raft::machine;
+use quorate_raft::types::{Member, NodeId, StoredMembership};
+use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::Metrics;
+use quorate_storage::disk::Disk;
+use quorate_storage::log::{EntryKind, ExpectedIdentity, LogEntry, LogStore};
+use quorate_storage::state::{self, ReceiveError, StateStore};
+use quorate_storage::{Identity, LogPosition, marker_file, reserve};
+
+use crate::data_dir::{self, RESTORING_FILE};
+use crate::raft_group::{self, Tuning};
+use crate::text::rfc3339;
+
+/// A stopped node of a cluster that has lost the majority of its nodes.
+#[derive(Debug)]
+pub struct Survivor {
+    pub node: NodeId,
+    pub cluster: [u8; 16],
+    /// Voters of the cluster, as of the last flush.
+    pub voters: BTreeSet<NodeId>,
+    /// The last entry of the log.
+    pub last: LogPosition,
+    /// Index of the last entry that this node knows to be committed.
+    pub committed: u64,
+    pub sessions: u64,
+    missing_plan: Option<MembershipPlan>,
+    disk: Arc<dyn Disk>,
+    driver: Driver,
+}
+
+/// A snapshot that was restored.
+#[derive(Debug)]
+pub struct RestoredSnapshot {
+    /// The cluster that wrote the snapshot.
+    pub cluster: [u8; 16],
+    /// Index of the last entry that the snapshot contains.
+    pub index: u64,
+    /// Time of that entry, in RFC 3339.
+    pub time: String,
+    pub sessions: u64,
+    pub module: Option<Manifest>,
+}
+
+/// The reason why a new cluster cannot begin with this data.
+#[derive(Debug, thiserror::Error)]
+pub enum ForkError {
+    #[error("the data directory is not empty")]
+    NotEmpty,
+    #[error("node {node} is the only voter of its cluster, and needs no other node")]
+    OnlyVoter { node: NodeId },
+    #[error("no running cluster has written this data")]
+    NoCluster,
+    #[error(transparent)]
+    Files(#[from] raft_group::Error),
+    #[error(transparent)]
+    Snapshot(#[from] ReceiveError),
+    #[error(transparent)]
+    Fault(#[from] Fault),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl Survivor {
+    /// Reads the files of a stopped node.
+    ///
+    /// # Errors
+    /// See [`ForkError`].
+    pub async fn inspect(disk: Arc<dyn Disk>, driver: Driver) -> Result<Self, ForkError> {
+        data_dir::check_markers(&*disk)?;
+        let (log, state) = open(&driver, &disk, &ExpectedIdentity::Existing).await?;
+        let survivor = Self::read(&log, &state, disk, driver);
+        close(log, state).await;
+        survivor
+    }
+
+    fn read(
+        log: &LogStore,
+        state: &StateStore,
+        disk: Arc<dyn Disk>,
+        driver: Driver,
+    ) -> Result<Self, ForkError> {
+        let view = state.view();
+        let Identity { node, cluster, .. } = log.identity();
+        let membership = machine::membership(state)?;
+        let missing_plan = missing_plan(&*view, cluster, &membership)?;
+        let voters = membership.voter_ids().collect();
+        if voters == BTreeSet::from([node]) {
+            return Err(ForkError::OnlyVoter { node });
+        }
+        Ok(Self {
+            node,
+            cluster,
+            voters,
+            last: log.bounds().last.ok_or(ForkError::NoCluster)?,
+            committed: log.committed().max(state.applied()).map_or(0, |position| position.index),
+            sessions: query::meta(&*view)?.sessions,
+            missing_plan,
+            disk,
+            driver,
+        })
+    }
+
+    /// Makes the node the only member of a new cluster, and returns when this is durable. If it is
+    /// interrupted, the node belongs to the new cluster or to the old one.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub async fn begin_cluster(self) -> Result<(), ForkError> {
+        let (log, state) = open(&self.driver, &self.disk, &ExpectedIdentity::Existing).await?;
+        // Until the log is written, the state must fit both clusters.
+        state.adopt_cluster([0; 16]);
+        state.flush_memtable().await?;
+        begin_log(&self.driver, &log, self.last, self.missing_plan).await?;
+        state.adopt_cluster(log.identity().cluster);
+        state.flush_memtable().await?;
+        close(log, state).await;
+        Ok(())
+    }
+}
+
+/// Marks an empty data directory, so that no node starts there until [`restore`] has succeeded. Removes the
+/// files of an earlier attempt.
+///
+/// # Errors
+/// [`ForkError::NotEmpty`], or any I/O error.
+pub fn begin_restore(disk: &dyn Disk) -> Result<(), ForkError> {
+    // A refused start may leave the reserve. The marker is written under a temporary name first.
+    let is_no_data = |name: &String| name == reserve::FILE || name.starts_with(RESTORING_FILE);
+    if !disk.list()?.iter().all(is_no_data) && !disk.exists(RESTORING_FILE)? {
+        return Err(ForkError::NotEmpty);
+    }
+    marker_file::write(disk, RESTORING_FILE, "")?;
+    Ok(remove_attempt(disk)?)
+}
+
+/// Restores a snapshot to an empty data directory, as the only member of a new cluster.
+///
+/// # Errors
+/// See [`ForkError`].
+pub async fn restore(
+    disk: Arc<dyn Disk>,
+    driver: &Driver,
+    node: NodeId,
+    snapshot: impl SnapshotSource,
+) -> Result<RestoredSnapshot, ForkError> {
+    begin_restore(&*disk)?;
+    let restored = restore_files(&disk, driver, node, snapshot).await;
+    if restored.is_ok() {
+        disk.remove(RESTORING_FILE)?
+    } else {
+        remove_attempt(&*disk)?
+    }
+    restored
+}
+
+/// Removes all files but the marker.
+fn remove_attempt(disk: &dyn Disk) -> io::Result<()> {
+    let names = disk.list()?;
+    names.iter().filter(|name| *name != RESTORING_FILE).try_for_each(|name| disk.remove(name))
+}
+
+async fn restore_files(
+    disk: &Arc<dyn Disk>,
+    driver: &Driver,
+    node: NodeId,
+    mut snapshot: impl SnapshotSource,
+) -> Result<RestoredSnapshot, ForkError> {
+    let expected = ExpectedIdentity::Node { node, new_incarnation: driver.random() };
+    let (log, state) = open(driver, disk, &expected).await?;
+    let mut receiver = state.receive().await?;
+    for number in 0.. {
+        let Some(chunk) = snapshot.chunk(number)? else { break };
+        receiver.accept(number, chunk.into()).await?;
+    }
+    let received = receiver.finish().await?;
+    let last = received.position();
+    let (cluster, view) = (received.cluster(), received.view());
+    let restored = RestoredSnapshot::read(cluster, last.index, &*view)?;
+    let members = machine::received_meta(&received)?.last_membership;
+    let missing_plan = missing_plan(&*view, cluster, &members)?;
+    drop(view);
+
+    log.set_purge_floor(last.index).await?;
+    log.purge(last).await?;
+    let membership = begin_log(driver, &log, last, missing_plan).await?;
+    state.adopt_cluster(log.identity().cluster);
+    state.install(received).await?;
+    // The old membership may have another node with this id. A new node that gets a snapshot with the
+    // old membership would refuse this node.
+    state.commit(membership.position, BTreeMap::new(), Some(membership));
+    state.flush_memtable().await?;
+    close(log, state).await;
+    Ok(restored)
+}
+
+impl RestoredSnapshot {
+    fn read(cluster: [u8; 16], index: u64, view: &dyn StateView) -> Result<Self, ForkError> {
+        let meta = query::meta(view)?;
+        Ok(Self {
+            cluster,
+            index,
+            time: rfc3339(meta.time_us),
+            sessions: meta.sessions,
+            module: query::active_module(view)?.map(|active| active.manifest),
+        })
+    }
+}
+
+/// Returns the first plan of the old cluster, if its data has none. Release ed451dc wrote no plan, but
+/// the new leader learns from it that the sessions belong to another cluster.
+fn missing_plan(
+    view: &dyn StateView,
+    cluster: [u8; 16],
+    membership: &StoredMembership,
+) -> Result<Option<MembershipPlan>, ForkError> {
+    if query::membership_plan(view)?.is_some() {
+        return Ok(None);
+    }
+    if cluster == [0; 16] || membership.log_id().is_none() {
+        return Err(ForkError::NoCluster);
+    }
+    Ok(Some(MembershipPlan::first(cluster, membership.nodes().map(|(node, _)| node))))
+}
+
+/// Gives the log the id of a new cluster, and appends a membership with only this node.
+async fn begin_log(
+    driver: &Driver,
+    log: &LogStore,
+    last: LogPosition,
+    missing_plan: Option<MembershipPlan>,
+) -> Result<state::Membership, ForkError> {
+    let Identity { node, incarnation, .. } = log.identity();
+    // The leader adds its addresses.
+    let member = Member { incarnation, ..Member::default() };
+    let after = |entries| LogPosition { index: last.index + entries, ..last };
+    let (entry, membership) = only_member(after(1), node, member);
+    let plan = missing_plan.map(|plan| {
+        let operations = vec![Operation::SetMembershipPlan(plan)];
+        let content = Entry { time_us: 0, seed: driver.random(), operations }.encode().into();
+        LogEntry { position: after(2), kind: EntryKind::Normal, content }
+    });
+    log.fork(driver.random(), [entry].into_iter().chain(plan).collect()).await?;
+    Ok(membership)
+}
+
+async fn open(
+    driver: &Driver,
+    disk: &Arc<dyn Disk>,
+    expected: &ExpectedIdentity,
+) -> Result<(LogStore, StateStore), raft_group::Error> {
+    data_dir::open(driver, disk, expected, &Tuning::default(), &Arc::new(Metrics::new())).await
+}
+
+/// Closes the files. Everything in them is durable already.
+async fn close(log: LogStore, state: StateStore) {
+    state.close().await;
+    let _ = log.close().await;
+}
+
+#[cfg(test)]
+mod new_cluster_test;

@@ -1,0 +1,81 @@
+//! Checks a configuration without starting its node.
+
+use std::io::ErrorKind;
+use std::net::UdpSocket;
+
+use quorate_engine::Engine;
+use quorate_runtime::drive::Driver;
+
+use crate::config::Config;
+use crate::identity;
+use crate::node::{StartError, genesis};
+use crate::raft_group;
+
+/// Reads the files that a start reads, except the data, which a running node has locked. Changes nothing.
+///
+/// Returns warnings: about settings without an effect, and about this host, which may not be that of the node.
+///
+/// # Errors
+/// The error with which the start would fail.
+pub fn check_config(config: &Config, driver: &Driver) -> Result<Vec<String>, StartError> {
+    let data_dir = &config.node.data_dir;
+    if let Some(file) = data_dir.ancestors().find(|path| path.exists() && !path.is_dir()) {
+        let (data_dir, file) = (data_dir.display(), file.display());
+        let reason = format!("data directory {data_dir}: {file} is not a directory");
+        return Err(StartError::DataDir { reason });
+    }
+    let forms_cluster = !config.has_data() && config.cluster.join.is_none();
+    if forms_cluster {
+        let engine = Engine::new(quorate_engine::Config::default())?;
+        genesis(config, &engine).check().map_err(raft_group::Error::from)?;
+    }
+    if let Some(directory) = &config.security.identity {
+        let node = config.node_id().or_else(|| forms_cluster.then_some(1));
+        identity::check(directory, node, driver.wall_us())?;
+    }
+    Ok(warnings(config, forms_cluster))
+}
+
+fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
+    let (listen, has_identity) = (&config.listen, config.security.identity.is_some());
+    let settings = [
+        (
+            config.security.plain_clients && !has_identity,
+            "security.plain-clients has no effect without security.identity",
+        ),
+        (
+            listen.insecure && has_identity,
+            "listen.insecure has no effect with security.identity; see security.plain-clients",
+        ),
+        (
+            !config.http.origins.is_empty() && listen.http.is_none(),
+            "http.origins has no effect without listen.http",
+        ),
+        (
+            forms_cluster && !config.cluster.form,
+            "the node cannot start on this host: it has no data and no cluster.join, and \
+             cluster.form is false",
+        ),
+    ];
+    let found = settings.into_iter().filter(|(is_found, _)| *is_found);
+    let mut warnings: Vec<String> = found.map(|(_, text)| text.to_owned()).collect();
+    let addresses = [
+        ("listen.client", Some(listen.client.0)),
+        ("listen.raft", Some(listen.raft.0)),
+        ("listen.admin", Some(listen.admin)),
+        ("listen.http", listen.http),
+        ("listen.health", listen.health),
+        ("listen.leader-proxy", listen.leader_proxy.map(|address| address.0)),
+    ];
+    for (key, address) in addresses {
+        // The node may be running, so this does not try its ports.
+        if let Some(ip) = address.map(|address| address.ip())
+            && UdpSocket::bind((ip, 0)).is_err_and(|e| e.kind() == ErrorKind::AddrNotAvailable)
+        {
+            warnings.push(format!(
+                "the node cannot start on this host: {key} has the foreign address {ip}"
+            ));
+        }
+    }
+    warnings
+}

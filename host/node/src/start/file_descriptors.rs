@@ -1,0 +1,117 @@
+//! Raises the limit of file descriptors, and divides it among the listeners. Keeps some descriptors that
+//! clients cannot use up.
+
+use quorate_http::ApiLimits;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::config::Config;
+use crate::leader_proxy;
+
+/// Descriptors for files, other nodes and operators.
+const RESERVED: usize = 128;
+/// Clients may always have this many connections, even if too few descriptors remain.
+const CONNECTIONS_MIN: usize = 16;
+
+/// Connections that the listeners may have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ConnectionLimits {
+    pub(crate) clients: usize,
+    /// `None` without `listen.http`.
+    pub(crate) http: Option<ApiLimits>,
+}
+
+impl ConnectionLimits {
+    /// Raises the limit of this process, if the operating system allows it. Returns the configured limits,
+    /// or lower ones that fit.
+    pub(crate) fn reserve(config: &Config) -> Self {
+        let configured = Self {
+            clients: config.gateway.connections_max as usize,
+            http: config.listen.http.map(|_| ApiLimits::new(config.http.streams_max as usize)),
+        };
+        // A proxied connection has a socket on each side.
+        let proxied = config.listen.leader_proxy.map_or(0, |_| 2 * leader_proxy::CONNECTIONS_MAX);
+        let reserved = RESERVED + proxied;
+        let wanted = configured.descriptors() + reserved;
+        let descriptors = raise_limit(wanted);
+        let allowed = configured.within(descriptors.saturating_sub(reserved));
+        if allowed.clients < configured.clients {
+            tracing::warn!(
+                configured = configured.clients,
+                descriptors,
+                wanted,
+                "the limit of file descriptors (ulimit -n) allows only {} client connections, \
+                 fewer than gateway.connections-max",
+                allowed.clients
+            );
+        }
+        if let Some(http) = allowed.http.filter(|_| allowed.http != configured.http) {
+            tracing::warn!(
+                configured = config.http.streams_max,
+                descriptors,
+                wanted,
+                "the limit of file descriptors (ulimit -n) allows only {} HTTP streams (http.streams-max), \
+                 and {} other HTTP connections",
+                http.streams,
+                http.calls
+            );
+        }
+        allowed
+    }
+
+    fn descriptors(self) -> usize {
+        self.clients + self.http.map_or(0, ApiLimits::descriptors)
+    }
+
+    /// Returns the limits that fit into `descriptors`. If both need more, HTTP gets two thirds.
+    fn within(self, descriptors: usize) -> Self {
+        let for_http = descriptors.saturating_sub(self.clients).max(descriptors / 3 * 2);
+        let http = self.http.map(|http| http.within(for_http));
+        let for_clients = descriptors.saturating_sub(http.map_or(0, ApiLimits::descriptors));
+        Self { clients: self.clients.min(for_clients.max(CONNECTIONS_MIN)), http }
+    }
+}
+
+/// Raises the limit towards `wanted`, and returns it.
+fn raise_limit(wanted: usize) -> usize {
+    let (mut limit, wanted) = (getrlimit(Resource::Nofile), wanted as u64);
+    if limit.current.is_some_and(|current| current < wanted) {
+        let raised = Rlimit {
+            current: Some(limit.maximum.map_or(wanted, |maximum| maximum.min(wanted))),
+            maximum: limit.maximum,
+        };
+        if setrlimit(Resource::Nofile, raised).is_ok() {
+            limit = raised;
+        }
+    }
+    limit.current.and_then(|current| usize::try_from(current).ok()).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests")]
+
+    use super::*;
+
+    #[test]
+    fn clients_cannot_use_the_reserved_descriptors() {
+        let fitting = |clients, free| ConnectionLimits { clients, http: None }.within(free).clients;
+        assert_eq!(fitting(10_000, usize::MAX), 10_000);
+        assert_eq!(fitting(10_000, 896), 896);
+        assert_eq!(fitting(100, 896), 100);
+        assert_eq!(fitting(10_000, 0), CONNECTIONS_MIN);
+        assert_eq!(fitting(1, 0), 1);
+    }
+
+    #[test]
+    fn each_kind_of_connection_gets_its_share_of_few_descriptors() {
+        for streams in [4096, 10_000, 1_000_000] {
+            let configured =
+                ConnectionLimits { clients: 10_000, http: Some(ApiLimits::new(streams)) };
+            assert_eq!(configured.within(configured.descriptors()), configured);
+            let allowed = configured.within(896);
+            let http = allowed.http.unwrap();
+            assert!(allowed.descriptors() <= 896, "{allowed:?}");
+            assert!(allowed.clients > 250 && http.streams > 250 && http.calls > 50, "{allowed:?}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Scales the caches, buffers and compiler of a node to the memory of its server.
+
+use std::fs;
+use std::path::Path;
+
+use quorate_storage::{log, state};
+
+use crate::config::Size;
+use crate::raft_group::Tuning;
+
+/// With this memory or more, the sizes have their defaults.
+const MEMORY_MAX: u64 = 1 << 30;
+/// With less memory, the sizes do not become smaller.
+const MEMORY_MIN: u64 = 256 << 20;
+
+/// Scales the sizes in `tuning` to the configured memory, or else to the available memory.
+pub(crate) fn scale(tuning: Tuning, configured: Option<Size>) -> Tuning {
+    let memory = configured.map_or_else(available, Size::get).clamp(MEMORY_MIN, MEMORY_MAX);
+    let scaled = |bytes: usize| (bytes as u64 * memory / MEMORY_MAX) as usize;
+    let Tuning { log, state, .. } = tuning;
+    Tuning {
+        log: log::Config {
+            tail_bytes: scaled(log.tail_bytes),
+            unsynced_bytes_max: scaled(log.unsynced_bytes_max),
+            cache_bytes: scaled(log.cache_bytes),
+        },
+        state: state::Options {
+            flush_bytes: scaled(state.flush_bytes),
+            unflushed_bytes_max: scaled(state.unflushed_bytes_max),
+            cache_bytes: scaled(state.cache_bytes),
+            ..state
+        },
+        ..tuning
+    }
+}
+
+/// Returns the bytes that the compiler may use. The other half of the memory is for the node.
+pub(crate) fn for_compiler(configured: Option<Size>) -> u64 {
+    configured.map_or_else(available, Size::get).max(MEMORY_MIN) / 2
+}
+
+fn available() -> u64 {
+    available_in(Path::new("/"))
+}
+
+/// Returns the memory of the host, or the lowest limit of the control groups of this process. `root` has the
+/// directories `proc` and `sys`.
+fn available_in(root: &Path) -> u64 {
+    let read = |path: &Path| fs::read_to_string(root.join(path)).unwrap_or_default();
+    let mut limits: Vec<u64> = total(&read(Path::new("proc/meminfo"))).into_iter().collect();
+    for line in read(Path::new("proc/self/cgroup")).lines() {
+        let [_, controllers, own] = line.splitn(3, ':').collect::<Vec<_>>()[..] else { continue };
+        let (mount, files): (_, &[_]) = if controllers.is_empty() {
+            ("sys/fs/cgroup", &["memory.max", "memory.high"])
+        } else if controllers.split(',').any(|controller| controller == "memory") {
+            ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+        } else {
+            continue;
+        };
+        // A container may see its own group as the root of the mount, which is the last ancestor.
+        for group in Path::new(own.trim_start_matches('/')).ancestors() {
+            let limit = |file| read(&Path::new(mount).join(group).join(file)).trim().parse::<u64>();
+            limits.extend(files.iter().filter_map(|file| limit(file).ok()));
+        }
+    }
+    limits.into_iter().min().unwrap_or(MEMORY_MAX)
+}
+
+fn total(meminfo: &str) -> Option<u64> {
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kib: u64 = total.trim().strip_suffix(" kB")?.parse().ok()?;
+    Some(kib << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_memory_means_small_caches() {
+        let cache = |memory| scale(Tuning::default(), Some(memory)).state.cache_bytes;
+        assert_eq!(cache(Size::gib(64)), 256 << 20);
+        assert_eq!(cache(Size::mib(512)), 128 << 20);
+        assert_eq!(cache(Size::mib(1)), 64 << 20);
+        assert_eq!(total("MemTotal:       24576 kB\nMemFree: 1 kB\n"), Some(24 << 20));
+    }
+
+    #[test]
+    fn lowest_limit_of_both_versions_of_control_groups_counts() {
+        for (groups, file, limit, expected) in [
+            ("0::/a/b", "a/memory.max", "1000\n", 1000),
+            ("0::/a/b", "a/b/memory.high", "2000\n", 2000),
+            ("0::/a/b", "a/b/memory.max", "max\n", 8192),
+            ("4:cpu:/x\n3:memory:/a\n0::/", "memory/a/memory.limit_in_bytes", "3000\n", 3000),
+            ("3:cpu,memory:/docker/id", "memory/memory.limit_in_bytes", "4000\n", 4000),
+            ("3:memory:/", "memory/memory.limit_in_bytes", "9223372036854771712\n", 8192),
+        ] {
+            let root = tempfile::tempdir().expect("a directory can be created");
+            let file = format!("sys/fs/cgroup/{file}");
+            let files = [("proc/meminfo", "MemTotal: 8 kB"), ("proc/self/cgroup", groups)];
+            for (file, text) in files.into_iter().chain([(file.as_str(), limit)]) {
+                let file = root.path().join(file);
+                fs::create_dir_all(file.parent().expect("a directory")).expect("it is created");
+                fs::write(file, text).expect("it is written");
+            }
+            assert_eq!(available_in(root.path()), expected, "{groups} {file}");
+        }
+    }
+
+    #[test]
+    fn compiler_gets_half_of_the_memory() {
+        assert_eq!(for_compiler(Some(Size::mib(512))), 256 << 20);
+        assert_eq!(for_compiler(Some(Size::mib(1))), 128 << 20);
+    }
+}

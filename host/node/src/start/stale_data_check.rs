@@ -1,0 +1,127 @@
+//! Detects that a node must not take part in its cluster, from the answers of the other nodes.
+//!
+//! A copy of a data directory has the identity of the original node. If both voted, they could elect a
+//! leader without a majority. An old copy that replaces the original has forgotten votes and log entries.
+//! A node checks this before it takes part, and again and again while it runs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_raft::local_node::LocalNode;
+use quorate_raft::machine;
+use quorate_raft::network::Transport;
+use quorate_raft::network::acknowledged::DurableLogEnd;
+use quorate_raft::network::peer_client::introduce;
+use quorate_raft::rpc::{Introduction, NodeName};
+use quorate_raft::types::{Member, NodeId};
+use quorate_runtime::drive::Driver;
+use quorate_storage::log::{EntryKind, LogStore};
+use quorate_storage::state::StateStore;
+
+use crate::raft_group::{Error, Settings};
+
+/// Addresses of nodes, with the id that the node there should have. 0 stands for any id.
+pub(crate) type Addresses = BTreeMap<String, NodeId>;
+/// The answer of the node at each address.
+pub(crate) type Answers = BTreeMap<String, Introduction>;
+
+/// Returns the addresses in the configuration. Members may be there after they have moved.
+pub(crate) fn configured_addresses(settings: &Settings) -> Addresses {
+    let invited_by = settings.join.iter().flat_map(|token| &token.members);
+    let addresses = invited_by.map(ToString::to_string).chain(settings.peers.values().cloned());
+    addresses.map(|address| (address, 0)).collect()
+}
+
+/// Asks the node at each address about itself and about this node. Ignores those that do not answer in time.
+pub(crate) async fn ask(
+    driver: &Driver,
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    addresses: Addresses,
+    time_max: Duration,
+) -> Answers {
+    let answers = addresses.into_iter().map(async |(address, node)| {
+        let answer = tokio::select! {
+            answer = introduce(local_node, transport, node, &address) => answer.ok()?,
+            () = driver.sleep(time_max) => return None,
+        };
+        Some((address, answer))
+    });
+    join_all(answers).await.into_iter().flatten().collect()
+}
+
+/// Returns the end of the log that this node has now.
+pub(crate) fn log_end(log: &LogStore) -> DurableLogEnd {
+    DurableLogEnd { term: log.vote().map_or(0, |vote| vote.term), entries: log.bounds().end }
+}
+
+/// Checks the answers of other processes.
+///
+/// # Errors
+/// [`Error::RunsElsewhere`] if another process answers as this node. [`Error::OlderCopy`] if this
+/// node has acknowledged more to a member than its log contains. [`Error::Removed`] if the cluster goes
+/// on without this node.
+pub(crate) fn check(
+    local_node: &LocalNode,
+    found: DurableLogEnd,
+    answers: &Answers,
+) -> Result<(), Error> {
+    // If this data was moved to a new cluster, the original may still run in the old one.
+    let answers = answers.values().filter(|answer| answer.cluster == local_node.cluster());
+    // Look for another process first, because a copy of a running node is usually older, too.
+    if let Some(twin) = answers.clone().find(|answer| answer.name == local_node.name()) {
+        return Err(Error::RunsElsewhere { node: twin.name.node, address: twin.client.clone() });
+    }
+    for answer in answers {
+        if answer.is_removed {
+            return Err(Error::Removed);
+        }
+        if found.lacks(answer.held) {
+            let (peer, acknowledged) = (answer.name.node, answer.held);
+            return Err(Error::OlderCopy { peer, acknowledged, found });
+        }
+    }
+    Ok(())
+}
+
+/// Asks all members before this node takes part. This process cannot answer, because it refuses calls
+/// until then.
+///
+/// # Errors
+/// Those of [`check`], and [`Error::Superseded`] if a member has begun a new cluster.
+pub(crate) async fn check_at_start(
+    driver: &Driver,
+    log: &LogStore,
+    state: &StateStore,
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    settings: &Settings,
+) -> Result<(), Error> {
+    if local_node.cluster() == [0; 16] {
+        return Ok(());
+    }
+    let membership = machine::membership(state)?;
+    let members: BTreeMap<&NodeId, &Member> = membership.membership().nodes().collect();
+    let mut addresses = configured_addresses(settings);
+    addresses.extend(members.iter().map(|(node, member)| (member.raft.clone(), **node)));
+    // The only member of a new cluster has no address yet.
+    addresses.remove("");
+    let answers = ask(driver, local_node, transport, addresses, settings.timing.election_min).await;
+    check(local_node, log_end(log), &answers)?;
+    // Only `quorate repair quorum` takes a data directory to another cluster.
+    let has_left = |answer: &&Introduction| {
+        let NodeName { node, incarnation } = answer.name;
+        let is_member = members.get(&node).is_some_and(|member| member.incarnation == incarnation);
+        is_member
+            && node != local_node.name().node
+            && ![[0; 16], local_node.cluster()].contains(&answer.cluster)
+    };
+    let Some(other) = answers.values().find(has_left) else { return Ok(()) };
+    // This node may be the repaired one. Then its log has a newer membership than its state.
+    let unapplied = log.read(state.applied().map_or(0, |last| last.index + 1)..u64::MAX).await?;
+    if unapplied.iter().any(|entry| entry.kind == EntryKind::Membership) {
+        return Ok(());
+    }
+    Err(Error::Superseded { node: other.name.node })
+}

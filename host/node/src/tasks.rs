@@ -1,0 +1,10 @@
+//! The background tasks of a running node.
+
+pub(crate) mod consistency_checker;
+pub(crate) mod contact;
+pub(crate) mod election_log;
+pub(crate) mod formation;
+pub(crate) mod level_upgrade;
+pub(crate) mod maintenance;
+pub(crate) mod members;
+pub(crate) mod migration_steps;

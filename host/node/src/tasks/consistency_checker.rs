@@ -1,0 +1,232 @@
+//! Compares the stored data of all nodes, one range of keys after another.
+//!
+//! The leader proposes a check of a range. Each node computes the digest of that range in its file,
+//! asks the other voters for theirs, and decides by itself whether its data is right.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_core::entry::Operation;
+use quorate_core::query;
+use quorate_core::state::Fault;
+use quorate_gateway::GatewayHandle;
+use quorate_raft::machine::consistency_checks::{
+    ConsistencyStatus, Digest, KeyRange, Verdict, judge,
+};
+use quorate_raft::membership::Voters;
+use quorate_raft::network::peer_client::ask_digest;
+use quorate_raft::types::NodeId;
+
+use crate::context::NodeContext;
+use crate::data_dir;
+
+/// Pause before voters that had no digest yet are asked again.
+const ASK_PAUSE: Duration = Duration::from_secs(2);
+/// Pause before the next check while nodes differ and no majority agrees.
+const UNDECIDED_PAUSE: Duration = Duration::from_secs(2);
+
+pub(crate) struct ConsistencyChecker {
+    pub(crate) node: NodeContext,
+    pub(crate) gateway: GatewayHandle,
+}
+
+/// The result of comparing digests.
+enum Comparison {
+    Decided,
+    /// Ask the other voters again.
+    Undecided,
+    /// The node has other data than a majority, and has failed.
+    Different,
+}
+
+impl ConsistencyChecker {
+    pub(crate) async fn run(self) {
+        tokio::join!(self.propose_checks(), self.compute_digests(), self.compare_digests());
+    }
+
+    /// Proposes checks at the configured interval while this node leads.
+    async fn propose_checks(&self) {
+        let interval = self.node.settings.tuning.consistency_check_interval;
+        if interval.is_zero() {
+            return;
+        }
+        loop {
+            self.wait_for_next_check(interval).await;
+            let voters = self.node.consensus.status().voters.all().len();
+            if !self.node.consensus.leadership().is_leader || voters < 2 {
+                continue;
+            }
+            let (start, end) = match self.next_range().await {
+                Ok(range) => range,
+                Err(fault) => return self.node.failure.set(fault),
+            };
+            let check = Operation::ConsistencyCheck { start, end };
+            // The gateway gives the entry its time, so that the time of an idle cluster does not stand
+            // still. While nodes differ, no gateway serves.
+            let proposed = if self.gateway.is_serving() {
+                self.gateway.propose(check).await.err().map(|error| error.to_string())
+            } else {
+                let proposed = self.node.consensus.propose_operation(check).await;
+                proposed.err().map(|error| error.to_string())
+            };
+            if let Some(error) = proposed {
+                tracing::debug!(error, "a consistency check was not applied");
+            }
+        }
+    }
+
+    /// Waits for `interval`, or only shortly while no majority agrees, because no node serves
+    /// clients then.
+    async fn wait_for_next_check(&self, interval: Duration) {
+        let mut status = self.node.apply_status.consistency_checks().status();
+        let undecided = async {
+            // An error means that the node has ended.
+            let _ = status
+                .wait_for(|status| matches!(status, ConsistencyStatus::Undecided { .. }))
+                .await;
+            self.node.driver.sleep(UNDECIDED_PAUSE).await;
+        };
+        tokio::select! {
+            () = self.node.driver.sleep(interval) => {}
+            () = undecided => {}
+        }
+    }
+
+    /// Returns the range after the last checked one. While no majority agrees, returns the last one
+    /// again, so that voters that were missing can decide.
+    async fn next_range(&self) -> Result<KeyRange, Fault> {
+        let checks = self.node.apply_status.consistency_checks();
+        if let ConsistencyStatus::Undecided { index } = *checks.status().borrow()
+            && let Some(range) = checks.range(index)
+        {
+            return Ok(range);
+        }
+        let state = self.node.state.clone();
+        let bytes = self.node.settings.tuning.consistency_check_bytes;
+        let find = move || {
+            let start = query::consistency_check_end(&*state.view())?;
+            let end = state.end_of_range(&start, bytes)?;
+            Ok((start, end))
+        };
+        self.node.driver.blocking(find).await
+    }
+
+    /// Computes this node's digest for each check.
+    async fn compute_digests(&self) {
+        let checks = self.node.apply_status.consistency_checks();
+        loop {
+            let pending = checks.next().await;
+            let Ok(flushed) = pending.flushed.await else {
+                checks.settle(pending.index, Digest::Lost);
+                continue;
+            };
+            let (start, end) = pending.range;
+            let digest = self.node.driver.blocking(move || flushed.digest(&start, &end)).await;
+            match digest {
+                Ok(digest) => checks.settle(pending.index, Digest::Of(digest)),
+                Err(fault) => return self.node.failure.set(fault),
+            }
+        }
+    }
+
+    /// Compares the newest digest with those of the other voters, until the result is clear or
+    /// there is a newer digest.
+    async fn compare_digests(&self) {
+        let mut settled = self.node.apply_status.consistency_checks().settled();
+        // The replay of the log may have settled a check before.
+        settled.mark_changed();
+        let mut undecided = None;
+        loop {
+            tokio::select! {
+                changed = settled.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    let newest = *settled.borrow_and_update();
+                    undecided = newest.map(|index| (index, BTreeMap::new()));
+                }
+                () = self.node.driver.sleep(ASK_PAUSE), if undecided.is_some() => {}
+            }
+            let Some((index, digests)) = &mut undecided else { continue };
+            match self.compare(*index, digests).await {
+                Comparison::Decided => undecided = None,
+                Comparison::Undecided => {}
+                Comparison::Different => return,
+            }
+        }
+    }
+
+    /// Compares the digests for the check at `index`. `digests` has those that are known already.
+    async fn compare(&self, index: u64, digests: &mut BTreeMap<NodeId, Digest>) -> Comparison {
+        let own = self.node.apply_status.digest(index);
+        digests.insert(self.node.id(), own);
+        let voters = self.node.consensus.status().voters;
+        self.ask_voters(index, &voters, digests).await;
+        let checks = self.node.apply_status.consistency_checks();
+        match judge(&voters, digests, own) {
+            Verdict::Right(right) if own != Digest::Of(right) && own != Digest::Lost => {
+                self.fail(index).await;
+                Comparison::Different
+            }
+            Verdict::Right(_) => {
+                checks.conclude(ConsistencyStatus::Agrees { index });
+                Comparison::Decided
+            }
+            Verdict::Consistent { is_complete } => {
+                // After nodes differed, only a majority can show that this node is right.
+                if !checks.forbids_serving() {
+                    checks.conclude(ConsistencyStatus::Agrees { index });
+                }
+                if is_complete { Comparison::Decided } else { Comparison::Undecided }
+            }
+            Verdict::Undecided => {
+                tracing::error!(
+                    index,
+                    "the stored data of the nodes differs, and no majority has the same data: no \
+                     node serves clients until a majority agrees"
+                );
+                checks.conclude(ConsistencyStatus::Undecided { index });
+                Comparison::Undecided
+            }
+        }
+    }
+
+    /// Asks the voters whose digests are unknown.
+    async fn ask_voters(
+        &self,
+        index: u64,
+        voters: &Voters,
+        digests: &mut BTreeMap<NodeId, Digest>,
+    ) {
+        let NodeContext { local_node, transport, .. } = &self.node;
+        let is_unknown = |node: &NodeId| {
+            *node != self.node.id() && matches!(digests.get(node), None | Some(Digest::Unknown))
+        };
+        let mut members = self.node.consensus.members();
+        members.retain(|node, _| voters.contains(*node) && is_unknown(node));
+        let answers = members.iter().map(async |(node, member)| {
+            (*node, ask_digest(local_node, &**transport, *node, member, index).await)
+        });
+        for (node, answer) in join_all(answers).await {
+            match answer {
+                Ok(digest) => drop(digests.insert(node, digest)),
+                Err(error) => tracing::debug!(node, index, error, "did not send its digest"),
+            }
+        }
+    }
+
+    /// Fails the node because its data is wrong. The marker file keeps it from starting again.
+    async fn fail(&self, index: u64) {
+        self.node.metrics.state_hash_mismatch.inc();
+        let checks = self.node.apply_status.consistency_checks();
+        checks.conclude(ConsistencyStatus::Differs { index });
+        let disk = Arc::clone(&self.node.disk);
+        let marked = self.node.driver.blocking(move || data_dir::mark_different(&*disk, index));
+        if let Err(error) = marked.await {
+            tracing::error!(%error, "cannot mark that the data of this node is wrong");
+        }
+        self.node.failure.set(data_dir::difference(index));
+    }
+}

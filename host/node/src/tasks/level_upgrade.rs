@@ -1,0 +1,187 @@
+//! Raises the feature levels of the cluster after an upgrade of all nodes (docs/compatibility.md).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_core::entry::Operation;
+use quorate_core::records::FeatureLevels;
+use quorate_core::state::Fault;
+use quorate_core::{levels, query};
+use quorate_gateway::MemberLevels;
+use quorate_raft::network::announced::AnnouncedAddresses;
+use quorate_raft::network::peer_client::ask_levels;
+use quorate_raft::types::{Member, NodeId};
+use quorate_storage::BoxFuture;
+
+use crate::context::NodeContext;
+
+/// Pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(500);
+/// Pause between two attempts of a takeover, for which clients wait.
+const TAKEOVER_PAUSE: Duration = Duration::from_millis(50);
+/// Time for the answer of a member.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// While this node leads, raises the feature levels to those that all members support.
+#[derive(Debug, Clone)]
+pub(crate) struct LevelUpgrader {
+    pub(crate) node: NodeContext,
+    pub(crate) announced: AnnouncedAddresses,
+}
+
+impl LevelUpgrader {
+    pub(crate) async fn run(self) {
+        loop {
+            self.node.driver.sleep(PAUSE).await;
+            if let Err(fault) = self.raise_levels().await {
+                return self.node.failure.set(fault);
+            }
+        }
+    }
+
+    async fn raise_levels(&self) -> Result<(), Fault> {
+        // If nodes differ, the new release may be the cause. Operators must be able to go back.
+        if !self.node.consensus.leadership().is_leader
+            || self.node.apply_status.consistency_checks().forbids_serving()
+            || self.node.reserve.is_low()
+        {
+            return Ok(());
+        }
+        let own = query::supported_levels(&*self.node.modules);
+        let current = query::levels(&*self.node.state.view())?;
+        // The takeover raises a lower level.
+        if current.core < levels::COMMON || higher_levels(current, [own]).is_none() {
+            return Ok(());
+        }
+        let members = self.node.consensus.members();
+        let supported = match ask(&self.node, &self.announced, &members).await {
+            Ok(supported) => supported,
+            Err(reason) => {
+                tracing::debug!(reason, "levels are not raised: a node does not answer");
+                return Ok(());
+            }
+        };
+        // A new member was not asked.
+        if self.node.consensus.members() != members {
+            return Ok(());
+        }
+        let Some(next) = higher_levels(current, supported) else {
+            tracing::debug!(?current, "levels are not raised: a node has an older release");
+            return Ok(());
+        };
+        match self.node.consensus.propose_operation(Operation::RaiseLevels(next)).await {
+            Ok(_) => tracing::info!(?next, "raised the feature levels"),
+            Err(error) => tracing::debug!(%error, "levels are not raised"),
+        }
+        Ok(())
+    }
+}
+
+impl MemberLevels for LevelUpgrader {
+    fn shared_core_level(&self) -> BoxFuture<'_, Option<u32>> {
+        let Self { node, announced } = self;
+        // A member of a new cluster may answer only after it has heard from the leader.
+        let ask_until_all_answer = async move {
+            loop {
+                if let Ok(supported) = ask(node, announced, &node.consensus.members()).await {
+                    return supported.iter().map(|levels| levels.core).min();
+                }
+                node.driver.sleep(TAKEOVER_PAUSE).await;
+            }
+        };
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                level = ask_until_all_answer => level,
+                () = node.driver.sleep(ANSWER_TIME_MAX) => None,
+            }
+        })
+    }
+}
+
+/// Checks that nodes support the levels of the cluster. One that does not would stop soon after it got
+/// a vote.
+///
+/// # Errors
+/// The reason, for the operator.
+pub(crate) async fn check_supported(
+    node: &NodeContext,
+    announced: &AnnouncedAddresses,
+    members: &BTreeMap<NodeId, Member>,
+) -> Result<(), String> {
+    let current = query::levels(&*node.state.view()).map_err(|fault| fault.to_string())?;
+    let supported = ask(node, announced, members).await?;
+    let is_older =
+        |levels: &FeatureLevels| levels.core < current.core || levels.engine < current.engine;
+    match members.keys().zip(supported).find(|(_, levels)| is_older(levels)) {
+        Some((id, _)) => {
+            Err(format!("node {id} has an older release than the cluster: upgrade it"))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the levels that each member supports. Fails if one does not answer.
+async fn ask(
+    node: &NodeContext,
+    announced: &AnnouncedAddresses,
+    members: &BTreeMap<NodeId, Member>,
+) -> Result<Vec<FeatureLevels>, String> {
+    let NodeContext { driver, local_node, transport, .. } = node;
+    let answers = members.iter().map(async |(id, member)| {
+        if *id == node.id() {
+            return Ok(query::supported_levels(&*node.modules));
+        }
+        // The membership may not have the newest addresses yet.
+        let member = announced.newest(*id, member);
+        let answer = tokio::select! {
+            answer = ask_levels(local_node, &**transport, *id, &member) => answer,
+            () = driver.sleep(ANSWER_TIME_MAX) => Err("no answer in time".to_owned()),
+        };
+        answer.map_err(|error| format!("node {id}: {error}"))
+    });
+    join_all(answers).await.into_iter().collect()
+}
+
+/// Returns the levels that all `supported` levels include, if they are higher than `current`.
+fn higher_levels(
+    current: FeatureLevels,
+    supported: impl IntoIterator<Item = FeatureLevels>,
+) -> Option<FeatureLevels> {
+    let common = supported.into_iter().reduce(|a, b| FeatureLevels {
+        core: a.core.min(b.core),
+        engine: a.engine.min(b.engine),
+    })?;
+    let next = FeatureLevels {
+        core: common.core.max(current.core),
+        engine: common.engine.max(current.engine),
+    };
+    (next != current).then_some(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn levels_rise_to_those_of_all_voters_and_never_fall() {
+        let at = |core, engine| FeatureLevels { core, engine };
+        for (current, supported, next) in [
+            (at(1, 1), vec![at(1, 1), at(1, 1)], None),
+            (at(1, 1), vec![at(2, 3), at(2, 2)], Some(at(2, 2))),
+            (at(1, 1), vec![at(2, 1), at(1, 2)], None),
+            (at(1, 1), vec![at(2, 1), at(3, 5)], Some(at(2, 1))),
+            // A voter does not support the current levels. It has stopped, or will stop.
+            (at(2, 2), vec![at(1, 3), at(3, 3)], Some(at(2, 3))),
+            (at(2, 2), vec![at(1, 1)], None),
+            (at(1, 1), vec![], None),
+        ] {
+            assert_eq!(
+                higher_levels(current, supported.clone()),
+                next,
+                "{current:?} {supported:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Brings the members of the Raft group in line with the membership plan.
+//!
+//! Operators change only the plan. The leader then takes one step after another. Each step leaves a
+//! working cluster, so the next leader can continue after any of them.
+
+mod invited;
+mod next_step;
+mod notes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_core::entry::Operation;
+use quorate_core::records::MembershipPlan;
+use quorate_core::result::OperationResult;
+use quorate_core::state::Fault;
+use quorate_core::{levels, query};
+use quorate_raft::ProposeError;
+use quorate_raft::membership::{Membership, MembershipChange};
+use quorate_raft::network::acknowledged::Acknowledged;
+use quorate_raft::network::announced::AnnouncedAddresses;
+use quorate_raft::types::{Member, NodeId};
+use tokio::sync::watch;
+
+use super::maintenance::transfer_leadership;
+use crate::context::NodeContext;
+pub use next_step::LAG_MAX;
+use next_step::{Seen, Step, next_step};
+
+/// Pause between two steps.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Changes the members of the cluster while this node leads. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Members {
+    pub(crate) node: NodeContext,
+    pub(crate) announced: AnnouncedAddresses,
+    pub(crate) acknowledged: Acknowledged,
+    /// The entry that this leader had committed before the last pause.
+    pub(crate) committed_earlier: Arc<Mutex<Option<u64>>>,
+    /// True while an operator does not want this node to lead.
+    pub(crate) is_drained: Arc<watch::Sender<bool>>,
+}
+
+impl Members {
+    pub(crate) async fn run(self) {
+        loop {
+            let status = self.node.consensus.status();
+            self.node.driver.sleep(PAUSE).await;
+            *self.committed_earlier() = status.committed_index.filter(|_| status.has_committed);
+            if self.node.consensus.leadership().is_leader
+                && let Err(fault) = self.take_step().await
+            {
+                return self.node.failure.set(fault);
+            }
+        }
+    }
+
+    fn committed_earlier(&self) -> MutexGuard<'_, Option<u64>> {
+        self.committed_earlier.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn take_step(&self) -> Result<(), Fault> {
+        // Usually there is nothing to do. Before a step, a majority must confirm that this node
+        // leads, so that the plan is the newest one.
+        if self.next_step()?.is_none() || self.node.consensus.read_index().await.is_err() {
+            return Ok(());
+        }
+        let Some((membership, step)) = self.next_step()? else {
+            return Ok(());
+        };
+        tracing::info!("changing the members of the cluster: {step}");
+        let taken = match step {
+            Step::ChangeMembership(change) => self.change(&membership, change).await,
+            Step::ChangePlan(plan) => match self.propose(plan).await {
+                Ok(_) => Ok(()),
+                Err(error) => Err(error.to_string()),
+            },
+            Step::TransferLeadership(successors) => self.transfer_to(&successors).await,
+        };
+        if let Err(reason) = taken {
+            tracing::warn!(reason, "the members were not changed; this will be tried again");
+        }
+        Ok(())
+    }
+
+    async fn change(
+        &self,
+        membership: &Membership,
+        change: MembershipChange,
+    ) -> Result<(), String> {
+        if let MembershipChange::SetVoters(voters) = &change {
+            let mut new_voters = membership.members.clone();
+            new_voters
+                .retain(|node, _| voters.contains(node) && !membership.voters.contains(*node));
+            super::level_upgrade::check_supported(&self.node, &self.announced, &new_voters).await?;
+        }
+        self.node.consensus.change_membership(membership, change).await
+    }
+
+    fn next_step(&self) -> Result<Option<(Membership, Step)>, Fault> {
+        let membership = self.node.consensus.membership();
+        if !membership.is_committed {
+            return Ok(None);
+        }
+        let moved = self.moved(&membership);
+        if !membership.voters.is_joint() && !moved.is_empty() {
+            let step = Step::ChangeMembership(MembershipChange::SetMembers(moved));
+            return Ok(Some((membership, step)));
+        }
+        let view = self.node.state.view();
+        let Some(plan) = query::membership_plan(&*view)? else {
+            // The gateway first raises the level.
+            let knows_plan = query::levels(&*view)?.core >= levels::COMMON;
+            let (cluster, nodes) = (self.node.local_node.cluster(), membership.members.keys());
+            let step = knows_plan.then(|| Step::ChangePlan(MembershipPlan::first(cluster, nodes)));
+            return Ok(step.map(|step| (membership, step)));
+        };
+        // The gateway first ends the sessions of a restored cluster, and replaces its plan.
+        if plan.cluster != self.node.local_node.cluster() {
+            return Ok(None);
+        }
+        let step = next_step(&self.seen(&plan, &membership));
+        Ok(step.map(|step| (membership, step)))
+    }
+
+    /// Returns the members with other addresses than those in the membership.
+    fn moved(&self, membership: &Membership) -> BTreeMap<NodeId, Member> {
+        let now = self.node.driver.now();
+        let moved = membership.members.iter().filter_map(|(node, member)| {
+            let announced = self.announced.recent(*node, member, now)?;
+            (announced != *member).then_some((*node, announced))
+        });
+        moved.collect()
+    }
+
+    pub(crate) fn seen<'a>(
+        &self,
+        plan: &'a MembershipPlan,
+        membership: &'a Membership,
+    ) -> Seen<'a> {
+        let status = self.node.consensus.status();
+        let own = self.node.id();
+        let behind = status.replicated.keys().map(|node| (*node, status.missing_entries(*node)));
+        let committed = *self.committed_earlier();
+        let caught_up = status
+            .replicated
+            .iter()
+            .filter(|(_, matched)| committed.is_some() && **matched >= committed);
+        Seen {
+            own,
+            caught_up: caught_up.map(|(node, _)| *node).collect(),
+            plan,
+            voters: &membership.voters,
+            members: &membership.members,
+            answering: status.answering.iter().copied().chain([own]).collect(),
+            behind: behind.collect(),
+            now_us: self.passed_us(),
+        }
+    }
+
+    /// Returns the wall clocks of a majority of the voters in ascending order, or none if fewer are known.
+    fn clocks_us(&self) -> Vec<u64> {
+        let clocks = self.node.consensus.quorum_clocks_us(self.node.driver.wall_us());
+        let mut clocks = clocks.unwrap_or_default();
+        clocks.sort_unstable();
+        clocks
+    }
+
+    /// Returns a time that most wall clocks have passed, or 0. Tokens expire by this time, so that one wrong
+    /// clock expires none.
+    fn passed_us(&self) -> u64 {
+        let clocks = self.clocks_us();
+        clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or(0)
+    }
+
+    /// Returns the time from which a new token is valid. One slow clock does not make it earlier.
+    pub(crate) fn token_start_us(&self) -> u64 {
+        let clocks = self.clocks_us();
+        clocks.get(clocks.len() / 2).copied().unwrap_or_else(|| self.node.driver.wall_us())
+    }
+
+    pub(crate) async fn transfer_to(&self, successors: &BTreeSet<NodeId>) -> Result<(), String> {
+        let time_max = self.node.settings.timing.election_max * 2;
+        let may_lead = |node| successors.contains(&node);
+        if transfer_leadership(&self.node, time_max, may_lead).await {
+            Ok(())
+        } else {
+            Err("no other node became the leader in time".to_owned())
+        }
+    }
+
+    /// Proposes a change of the present plan. Returns false if another change came first.
+    pub(crate) async fn propose(&self, plan: MembershipPlan) -> Result<bool, ProposeError> {
+        let operation = Operation::SetMembershipPlan(plan);
+        let applied = self.node.consensus.propose_operation(operation).await?;
+        Ok(applied.results.first() == Some(&OperationResult::Done))
+    }
+}

@@ -1,0 +1,63 @@
+//! Adds invited nodes to the cluster, as learners.
+
+use std::collections::BTreeMap;
+
+use quorate_core::query;
+use quorate_raft::membership::MembershipChange;
+use quorate_raft::network::acknowledged::DurableLogEnd;
+use quorate_raft::rpc::{JoinAnswer, JoinRequest, NodeName};
+
+use super::Members;
+
+impl Members {
+    /// Answers a node that wants to join. If the answer gets lost, the node can ask again.
+    ///
+    /// # Errors
+    /// The reason why the node must ask again later.
+    pub(crate) async fn add(&self, request: JoinRequest) -> Result<JoinAnswer, String> {
+        let consensus = &self.node.consensus;
+        if consensus.read_index().await.is_err() {
+            let leader = consensus.leadership().leader.filter(|leader| *leader != self.node.id());
+            let members = consensus.members();
+            let leader = leader.and_then(|leader| Some(members.get(&leader)?.raft.clone()));
+            return Ok(JoinAnswer::NotLeader { leader });
+        }
+        let refuse = |reason: &str| Ok(JoinAnswer::Refused { reason: reason.to_owned() });
+        let plan = query::membership_plan(&*self.node.state.view());
+        let plan =
+            plan.map_err(|fault| fault.to_string())?.ok_or("the cluster is not ready yet")?;
+        let planned = plan.members.get(&request.node);
+        let planned = planned.filter(|planned| request.is_proven(&planned.join_key));
+        let Some(planned) = planned else {
+            return refuse("the cluster does not know this token, or it has expired");
+        };
+        let answer = JoinAnswer::joined(self.node.local_node.cluster(), &planned.join_key);
+        let membership = consensus.membership();
+        // A new leader might not know a membership that is not committed.
+        if !membership.is_committed || membership.voters.is_joint() {
+            return Err("the members of the cluster are being changed".to_owned());
+        }
+        let name = NodeName { node: request.node, incarnation: request.member.incarnation };
+        // Only a node without a log asks. So it must not have acknowledged anything.
+        let had_log = membership.voters.contains(request.node)
+            || self.acknowledged.by(name) != DurableLogEnd::default();
+        match membership.members.get(&request.node) {
+            Some(member) if member.incarnation == name.incarnation && !had_log => {
+                return Ok(answer);
+            }
+            Some(_) => {
+                return refuse(
+                    "another server has joined with this token, or this one has lost its data",
+                );
+            }
+            None if planned.join_until_us < self.passed_us() => {
+                return refuse("the token has expired");
+            }
+            None => {}
+        }
+        tracing::info!(node = request.node, address = request.member.raft, "a new node joins");
+        let add = MembershipChange::SetMembers(BTreeMap::from([(request.node, request.member)]));
+        consensus.change_membership(&membership, add).await?;
+        Ok(answer)
+    }
+}
