@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_core::query;
@@ -14,6 +13,7 @@ use quorate_runtime::metrics::{File, ModuleInfo, Peer, Slug};
 use quorate_storage::reserve::Needs;
 use tokio::sync::watch;
 
+use super::log_purge::purge_log;
 use crate::context::NodeContext;
 use crate::data_dir::{LOG_FILE, STATE_FILE};
 use crate::error_chain::ErrorChain;
@@ -21,8 +21,6 @@ use crate::health;
 
 /// Pause between two rounds of maintenance.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
-/// A follower can keep the log from being purged, up to this many times `log-keep`.
-const FOLLOWER_LOG_FACTOR: u64 = 4;
 /// Pause between two scrubs of the state.
 const SCRUB_PAUSE: Duration = Duration::from_secs(600);
 /// A disk that completes no write during so many rounds has failed: 30 s.
@@ -62,7 +60,7 @@ impl Maintenance {
         self.node.driver.sleep(ROUND_PAUSE).await;
         self.update_metrics();
         self.measure_files().await;
-        self.purge_log().await;
+        purge_log(&self.node, &self.kept_log).await;
         self.lead_only_if_fit().await;
         if let Some(error) = self.node.consensus.fatal() {
             self.node.failure.set(Fault::new(format!("consensus has ended: {error}")));
@@ -175,77 +173,6 @@ impl Maintenance {
                 self.node.metrics.db_size.get_or_create(&File { file: Slug(label) }).clone();
             gauge.set(i64::try_from(length).unwrap_or(i64::MAX));
         }
-    }
-
-    /// Purges the log to half of `log-keep` when it exceeds `log-keep`. Keeps entries that are not
-    /// flushed. A leader also keeps those that a follower needs, up to [`FOLLOWER_LOG_FACTOR`]
-    /// times `log-keep`.
-    async fn purge_log(&self) {
-        let NodeContext { settings, log, state, skips, failure, .. } = &self.node;
-        let status = self.node.consensus.status();
-        // A new leader does not know yet what is committed, so it cannot purge the log. If it refused
-        // its followers until then, it could never commit anything.
-        if !status.has_committed {
-            self.kept_log.begins_at(0);
-        }
-        let Some(flushed) = state.durable_applied() else {
-            return;
-        };
-        if let Err(error) = log.set_purge_floor(flushed.index).await {
-            return failure.set(Fault::new(error.to_string()));
-        }
-        let bounds = log.bounds();
-        let entries = bounds.end - bounds.first;
-        let entry_bytes = self.entry_bytes();
-        let bytes = entries.saturating_mul(entry_bytes);
-        let bytes_max = settings.log_keep_bytes;
-        let kept_min = settings.tuning.log_entries_kept_min;
-        let kept = kept_min.max(bytes_max / 2 / entry_bytes.max(1));
-        let is_too_long = bytes > bytes_max && entries > kept_min;
-        // Purge entries with a skipped operation soon. Followers then get a snapshot, and do not
-        // have to skip the operation, too.
-        let skipped = skips.newest(flushed.index).filter(|index| *index >= bounds.first);
-        if !is_too_long && skipped.is_none() {
-            return;
-        }
-        let mut up_to = flushed.index.min(bounds.end.saturating_sub(kept));
-        let waits_for_followers = bytes <= bytes_max.saturating_mul(FOLLOWER_LOG_FACTOR);
-        if let Some(skipped) = skipped {
-            up_to = skipped;
-        } else if status.role == "leader" && waits_for_followers {
-            let slowest = status.replicated.values().map(|matched| matched.unwrap_or(0)).min();
-            up_to = up_to.min(slowest.unwrap_or(up_to));
-        }
-        if let Some(snapshot) = state.held_snapshot() {
-            // The receiver of the snapshot needs the entries after it.
-            up_to = up_to.min(snapshot.index);
-        }
-        if up_to < bounds.first {
-            return;
-        }
-        if status.has_committed {
-            self.kept_log.begins_at(if waits_for_followers { 0 } else { up_to + 1 });
-        }
-        // openraft purges only entries that a snapshot contains. If the newest snapshot is too old,
-        // request another one. A later round then purges the rest.
-        let trigger = self.node.consensus.raft().trigger();
-        let snapshot = self.node.consensus.snapshot_index();
-        let purged = match snapshot {
-            Some(index) if index >= bounds.first => trigger.purge_log(up_to.min(index)).await,
-            _ => Ok(()),
-        };
-        if purged.is_ok() && snapshot.is_none_or(|index| index < up_to) {
-            // An error means that consensus has stopped.
-            let _ = trigger.snapshot().await;
-        }
-    }
-
-    /// Returns the average size of the entries since the start.
-    fn entry_bytes(&self) -> u64 {
-        const DEFAULT: u64 = 512;
-        let stats = self.node.log.stats();
-        let entries = stats.entries.load(Ordering::Relaxed);
-        stats.bytes.load(Ordering::Relaxed).checked_div(entries).unwrap_or(DEFAULT)
     }
 }
 

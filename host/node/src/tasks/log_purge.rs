@@ -1,0 +1,155 @@
+//! Purges the log when it exceeds `log-keep`.
+
+use std::sync::atomic::Ordering;
+
+use quorate_core::state::Fault;
+use quorate_raft::network::peer_client::KeptLog;
+
+use crate::context::NodeContext;
+
+/// A follower can keep the log from being purged, up to this many times `log-keep`.
+const FOLLOWER_LOG_FACTOR: u64 = 4;
+/// Assumed size of an entry until the node has written one.
+const DEFAULT_ENTRY_BYTES: u64 = 512;
+
+/// Purges the log, if it is too long.
+pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
+    let status = node.consensus.status();
+    let Some(flushed) = node.state.durable_applied().map(|flushed| flushed.index) else {
+        return;
+    };
+    if let Err(error) = node.log.set_purge_floor(flushed).await {
+        return node.failure.set(Fault::new(error.to_string()));
+    }
+    let (bounds, stats) = (node.log.bounds(), node.log.stats());
+    let written = stats.entries.load(Ordering::Relaxed);
+    let matched = status.replicated.values().map(|matched| matched.unwrap_or(0));
+    let facts = LogFacts {
+        first: bounds.first,
+        end: bounds.end,
+        entry_bytes: (stats.bytes.load(Ordering::Relaxed).checked_div(written))
+            .unwrap_or(DEFAULT_ENTRY_BYTES),
+        bytes_max: node.settings.log_keep_bytes,
+        entries_min: node.settings.tuning.log_entries_kept_min,
+        flushed,
+        skipped: node.skips.newest(flushed),
+        slowest_follower: matched.min().filter(|_| status.role == "leader"),
+        sent_snapshot: node.state.held_snapshot().map(|snapshot| snapshot.index),
+        has_committed: status.has_committed,
+    };
+    let purge = facts.purge();
+    // Set this in every round. A follower is refused only while the purge that leads to its snapshot is
+    // under way. Otherwise it would get neither entries nor a snapshot.
+    kept_log.begins_at(purge.map_or(0, |purge| purge.kept_for_followers));
+    let Some(Purge { up_to, .. }) = purge else {
+        return;
+    };
+    // openraft purges only entries that a snapshot contains. If the newest snapshot is too old,
+    // request another one. A later round then purges the rest.
+    let trigger = node.consensus.raft().trigger();
+    let snapshot = node.consensus.snapshot_index();
+    let purged = match snapshot {
+        Some(index) if index >= bounds.first => trigger.purge_log(up_to.min(index)).await,
+        _ => Ok(()),
+    };
+    if purged.is_ok() && snapshot.is_none_or(|index| index < up_to) {
+        // An error means that consensus has stopped.
+        let _ = trigger.snapshot().await;
+    }
+}
+
+/// Everything that decides how far the log is purged.
+#[derive(Debug, Clone, Copy)]
+struct LogFacts {
+    first: u64,
+    /// Index after the last entry.
+    end: u64,
+    /// Average size of an entry.
+    entry_bytes: u64,
+    /// `log-keep`.
+    bytes_max: u64,
+    entries_min: u64,
+    /// Last entry whose effects are in `state.redb`.
+    flushed: u64,
+    /// Newest flushed entry with a skipped operation.
+    skipped: Option<u64>,
+    /// Last entry that all followers have. `None` unless this node leads.
+    slowest_follower: Option<u64>,
+    /// Index of a snapshot that is being sent. Its receiver needs the entries after it.
+    sent_snapshot: Option<u64>,
+    /// False while a new leader does not know what is committed.
+    has_committed: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Purge {
+    up_to: u64,
+    /// Followers that need older entries are refused, so that they do not delay the purge.
+    kept_for_followers: u64,
+}
+
+impl LogFacts {
+    /// Purges the log to half of `log-keep` when it exceeds `log-keep`. Keeps entries that are not
+    /// flushed. A leader also keeps those that a follower needs, up to [`FOLLOWER_LOG_FACTOR`]
+    /// times `log-keep`.
+    fn purge(&self) -> Option<Purge> {
+        let entries = self.end - self.first;
+        let bytes = entries.saturating_mul(self.entry_bytes);
+        let waits_for_followers = bytes <= self.bytes_max.saturating_mul(FOLLOWER_LOG_FACTOR);
+        let mut up_to = match self.skipped.filter(|index| *index >= self.first) {
+            // Followers then get a snapshot, and do not have to skip the operation, too.
+            Some(skipped) => skipped,
+            None if bytes > self.bytes_max && entries > self.entries_min => {
+                let kept = self.entries_min.max(self.bytes_max / 2 / self.entry_bytes.max(1));
+                let slowest = self.slowest_follower.filter(|_| waits_for_followers);
+                self.flushed.min(self.end.saturating_sub(kept)).min(slowest.unwrap_or(u64::MAX))
+            }
+            None => return None,
+        };
+        up_to = up_to.min(self.sent_snapshot.unwrap_or(u64::MAX));
+        // A new leader cannot purge the log yet. If it refused its followers, it could never commit.
+        let refuses_followers = self.has_committed && !waits_for_followers;
+        let kept_for_followers = if refuses_followers { up_to + 1 } else { 0 };
+        (up_to >= self.first).then_some(Purge { up_to, kept_for_followers })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A leader whose log has ten times `log-keep`, with a follower that has nothing.
+    const LONG: LogFacts = LogFacts {
+        first: 700,
+        end: 900,
+        entry_bytes: 100,
+        bytes_max: 2000,
+        entries_min: 0,
+        flushed: 810,
+        skipped: None,
+        slowest_follower: Some(0),
+        sent_snapshot: None,
+        has_committed: true,
+    };
+
+    #[test]
+    fn very_long_log_does_not_wait_for_a_follower() {
+        assert_eq!(LONG.purge(), Some(Purge { up_to: 810, kept_for_followers: 811 }));
+    }
+
+    #[test]
+    fn follower_is_not_refused_once_a_partial_purge_has_made_the_log_short_enough() {
+        assert_eq!(LogFacts { first: 800, end: 870, ..LONG }.purge(), None);
+    }
+
+    #[test]
+    fn follower_is_not_refused_while_a_snapshot_keeps_the_log() {
+        assert_eq!(LogFacts { sent_snapshot: Some(699), ..LONG }.purge(), None);
+    }
+
+    #[test]
+    fn new_leader_refuses_no_follower() {
+        let purge = LogFacts { has_committed: false, ..LONG }.purge();
+        assert_eq!(purge.map(|purge| purge.kept_for_followers), Some(0));
+    }
+}
