@@ -1,14 +1,26 @@
 //! Changes between two versions of a module that clients notice.
 //!
 //! A new module must accept all that clients send to the old one, and may return only what the
-//! clients of the old one understand.
+//! clients of the old one understand. Clients use JSON or the module's codec, so both must fit. The
+//! schemas are compared ([`comparison`]), and examples are tried on the code ([`trial`]).
+
+mod comparison;
+mod examples;
+mod trial;
 
 use std::fmt;
 
-use crate::{Field, Schema, Type};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use self::comparison::{Comparison, Problem, breaks};
+pub use self::trial::Converter;
+use self::trial::Trial;
+use crate::{Kind, Operation, Schema};
 
 /// Effect of a change on clients of the old module.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Impact {
     /// Some calls fail, or clients do not understand the result.
     Breaks,
@@ -18,7 +30,7 @@ pub enum Impact {
 }
 
 /// A change that clients notice.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     pub impact: Impact,
     /// The place, such as `command set`.
@@ -37,334 +49,238 @@ impl fmt::Display for Change {
     }
 }
 
-impl Schema {
-    /// Returns the changes from this schema to `new`, the worst first.
-    pub fn changes_to(&self, new: &Self) -> Vec<Change> {
-        let old = self;
-        let mut changes = Vec::new();
-        for (kind, old_type, new_type) in
-            [("command", &old.command, &new.command), ("query", &old.query, &new.query)]
-        {
-            let comparison = Comparison { sender: old, receiver: new, is_sent_by_client: true };
-            comparison.payloads(kind, old_type, new_type, &mut changes);
-        }
-        for (kind, old_type, new_type) in [
-            ("response", &old.response, &new.response),
-            ("answer", &old.answer, &new.answer),
-            ("request", &old.request, &new.request),
-        ] {
-            let comparison = Comparison { sender: new, receiver: old, is_sent_by_client: false };
-            comparison.payloads(kind, new_type, old_type, &mut changes);
-        }
-        changes.sort_by_key(|change| change.impact);
-        changes
+/// One version of a module, as its clients see it.
+#[derive(Clone, Copy)]
+pub struct Interface<'a> {
+    /// Name of the codec in the manifest.
+    pub codec: &'a str,
+    pub schema: Option<&'a Schema>,
+    /// Without the code, only declared aliases count, and a binary codec allows fewer changes.
+    pub converter: Option<&'a dyn Converter>,
+}
+
+impl fmt::Debug for Interface<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Interface").field("codec", &self.codec).finish_non_exhaustive()
     }
 }
 
-/// A value that the receiver does not understand.
-struct Problem {
-    impact: Impact,
-    text: String,
+impl Interface<'_> {
+    /// Returns the changes from this version to `new`, the worst first. Without both schemas, only
+    /// the codecs are compared.
+    pub fn changes_to(&self, new: &Self) -> Vec<Change> {
+        let mut changes = Changes::default();
+        if self.codec != new.codec {
+            changes.add("codec", "", breaks(format!("is {} instead of {}", new.codec, self.codec)));
+        }
+        if let (Some(old_schema), Some(new_schema)) = (self.schema, new.schema) {
+            let is_binary = self.codec == new.codec && self.codec != "json";
+            let direction = |sender, receiver, converters, is_sent_by_client| Direction {
+                sender,
+                receiver,
+                converters,
+                is_binary,
+                comparison: Comparison::new(sender, receiver, is_sent_by_client),
+            };
+            let up = direction(old_schema, new_schema, self.converter.zip(new.converter), true);
+            let down = direction(new_schema, old_schema, new.converter.zip(self.converter), false);
+            for kind in [Kind::Command, Kind::Query] {
+                let operations = up.payloads(kind, &mut changes);
+                down.results(kind, &operations, &mut changes);
+            }
+            down.payloads(Kind::Request, &mut changes);
+            down.errors(&mut changes);
+        }
+        changes.0.sort_by_key(|change| change.impact);
+        changes.0
+    }
 }
 
-fn breaks(text: impl Into<String>) -> Option<Problem> {
-    Some(Problem { impact: Impact::Breaks, text: text.into() })
+#[derive(Default)]
+struct Changes(Vec<Change>);
+
+impl Changes {
+    fn add(&mut self, noun: &str, name: &str, problem: Option<Problem>) {
+        let place = format!("{noun} {name}").trim_end().to_owned();
+        self.0.extend(problem.map(|Problem { impact, text }| Change { impact, place, text }));
+    }
 }
 
-fn worst(problems: impl Iterator<Item = Problem>) -> Option<Problem> {
-    problems.min_by_key(|problem| problem.impact)
+fn note(impact: Impact, text: impl Into<String>) -> Option<Problem> {
+    Some(Problem { impact, text: text.into() })
 }
 
-/// Nesting of types that is compared. Recursive types have no end.
-const DEPTH_MAX: usize = 12;
-
-/// Checks that the receiver understands everything that the sender may send.
-#[derive(Clone, Copy)]
-struct Comparison<'a> {
+/// The payloads that one version sends, and the other one must understand. The old version stands for
+/// its clients.
+struct Direction<'a> {
     sender: &'a Schema,
     receiver: &'a Schema,
-    is_sent_by_client: bool,
+    /// Those of the sender and of the receiver.
+    converters: Option<(&'a dyn Converter, &'a dyn Converter)>,
+    /// Both have the same codec, and it is not JSON.
+    is_binary: bool,
+    comparison: Comparison<'a>,
 }
 
-impl<'a> Comparison<'a> {
-    fn payloads(&self, kind: &str, sent: &'a Type, received: &'a Type, changes: &mut Vec<Change>) {
+impl<'a> Direction<'a> {
+    /// Compares one kind of payload. Returns each variant of the sender with that of the receiver.
+    fn payloads(&self, kind: Kind, changes: &mut Changes) -> Vec<(Operation<'a>, Operation<'a>)> {
+        let (sent, received) = (kind.of(self.sender), kind.of(self.receiver));
         let sent_variants = self.sender.operations(sent);
         let received_variants = self.receiver.operations(received);
+        let noun = kind.name();
         if sent_variants.is_empty() || received_variants.is_empty() {
-            let problem = self.problem(sent, received, DEPTH_MAX);
-            changes.extend(problem.map(|Problem { impact, text }| Change {
-                impact,
-                place: kind.to_owned(),
-                text,
-            }));
-            return;
+            let schemas = [self.sender, self.receiver].map(|schema| &schema.document[noun]);
+            let trial = self.trial(kind, schemas[0]);
+            let problem = self.judge(kind, self.comparison.problem(sent, received), &trial);
+            changes.add(noun, "", worse(problem, self.untried(&trial, schemas, true)));
+            return Vec::new();
         }
-        let mut add = |impact, name: &str, text: String| {
-            changes.push(Change { impact, place: format!("{kind} {name}"), text });
-        };
-        for variant in &sent_variants {
-            let known = received_variants.iter().find(|other| other.name == variant.name);
-            match (known, self.is_sent_by_client) {
-                (None, true) => add(Impact::Breaks, variant.name, "is gone".to_owned()),
-                (None, false) => add(Impact::MayBreak, variant.name, "is new".to_owned()),
-                (Some(known), _) => {
-                    let problem = match (variant.argument, known.argument) {
-                        (None, None) => None,
-                        (Some(sent), Some(received)) => self.problem(sent, received, DEPTH_MAX),
-                        _ => breaks("has another form"),
-                    };
-                    if let Some(Problem { impact, text }) = problem {
-                        add(impact, variant.name, text);
-                    }
-                }
+        let mut pairs = Vec::new();
+        for (position, variant) in sent_variants.into_iter().enumerate() {
+            let trial = self.trial(kind, &variant.variant.schema);
+            let find = |name: &str| received_variants.iter().position(|it| it.name == name);
+            let has_alias =
+                |it: &Operation<'_>| it.variant.aliases.iter().any(|it| it == variant.name);
+            let renamed = || {
+                let declared = received_variants.iter().position(has_alias);
+                declared
+                    .or_else(|| find(trial.name.as_deref()?))
+                    .filter(|_| kind.is_sent_by_client())
+            };
+            let Some(at) = find(variant.name).or_else(renamed) else {
+                changes.add(noun, variant.name, self.unknown(kind, position, &trial));
+                continue;
+            };
+            let known = received_variants[at];
+            let problem = match (variant.argument, known.argument) {
+                (None, None) => None,
+                (Some(sent), Some(received)) => self.comparison.problem(sent, received),
+                _ => breaks("has another form"),
+            };
+            let schemas = [&variant.variant.schema, &known.variant.schema];
+            let untried = self.untried(&trial, schemas, at == position);
+            let problem = worse(self.judge(kind, problem, &trial), untried);
+            let renamed = note(Impact::Safe, format!("is an old name of `{}`", known.name));
+            let renamed = renamed.filter(|_| known.name != variant.name);
+            changes.add(noun, variant.name, problem.or(renamed));
+            pairs.push((variant, known));
+        }
+        for variant in received_variants.iter().filter(|_| kind.is_sent_by_client()) {
+            if !pairs.iter().any(|(_, known)| known.name == variant.name) {
+                changes.add(noun, variant.name, note(Impact::Safe, "is new"));
             }
         }
-        if self.is_sent_by_client {
-            for variant in received_variants {
-                if !sent_variants.iter().any(|other| other.name == variant.name) {
-                    add(Impact::Safe, variant.name, "is new".to_owned());
-                }
-            }
+        pairs
+    }
+
+    /// Returns the problem with a variant of the sender that the receiver does not know.
+    fn unknown(&self, kind: Kind, position: usize, trial: &Trial) -> Option<Problem> {
+        if kind.is_sent_by_client() {
+            // With an alias, the module knows the name, and has another reason.
+            let reason = trial.refusal.as_ref().filter(|it| !it.contains("unknown variant"));
+            return breaks(
+                reason.map_or_else(|| "is gone".into(), |it| format!("is refused: {it}")),
+            );
+        }
+        let is_inserted = position < self.receiver.operations(kind.of(self.receiver)).len();
+        match &trial.misreading {
+            Some(text) => breaks(text),
+            None if self.is_binary && trial.tried == 0 && is_inserted => breaks(UNTRIED),
+            None => note(Impact::MayBreak, "is new"),
         }
     }
 
-    /// Returns the worst problem with the values that the sender may send.
-    fn problem(&self, sent: &'a Type, received: &'a Type, depth: usize) -> Option<Problem> {
-        if depth == 0 {
+    /// Corrects the `problem` that the schemas show by what the code does.
+    fn judge(&self, kind: Kind, problem: Option<Problem>, trial: &Trial) -> Option<Problem> {
+        let (is_sent, refusal) = (kind.is_sent_by_client(), trial.refusal.as_ref());
+        let loss = trial.loss.as_ref().filter(|_| is_sent);
+        // Aliases of fields and of inner variants look like a break in the schemas.
+        let is_understood = trial.is_complete && !trial.exceeds_schema;
+        let problem = if is_sent && is_understood && refusal.or(loss).is_none() {
+            None
+        } else {
+            problem
+                .or_else(|| breaks(format!("is refused: {}", refusal?)))
+                .or_else(|| breaks(loss?))
+        };
+        worse(problem, trial.misreading.as_ref().and_then(breaks))
+    }
+
+    /// With a binary codec, a type that examples do not cover must stay as it is, and where it is.
+    fn untried(&self, trial: &Trial, schemas: [&Value; 2], is_in_place: bool) -> Option<Problem> {
+        if !self.is_binary || trial.is_complete {
             return None;
         }
-        let (sent, received) = (self.sender.resolve(sent), self.receiver.resolve(received));
-        let problem = |sent, received| self.problem(sent, received, depth - 1);
-        let differs = || breaks(format!("is {}", self.name_of_new(sent, received)));
-        match (sent, received) {
-            (_, Type::Any) => None,
-            (Type::OneOf(variants), _) => {
-                worst(variants.iter().filter_map(|variant| problem(&variant.ty, received)))
-            }
-            (_, Type::OneOf(variants)) => {
-                let mut problems = Vec::new();
-                for variant in variants {
-                    problems.push((&variant.ty, problem(sent, &variant.ty)?));
-                }
-                let sent_name = name_of_variant(sent);
-                let is_enum = variants.iter().all(|variant| variant.operation().is_some());
-                if let Some(name) = sent_name.filter(|_| is_enum) {
-                    let known = variants.iter().position(|variant| {
-                        variant.operation().is_some_and(|known| known.name == name)
-                    });
-                    return match (known, self.is_sent_by_client) {
-                        (Some(at), _) => problems.into_iter().nth(at).map(|(_, problem)| problem),
-                        (None, true) => breaks(format!("cannot be `{name}` any more")),
-                        (None, false) => Some(Problem {
-                            impact: Impact::MayBreak,
-                            text: format!("can also be `{name}`"),
-                        }),
-                    };
-                }
-                // A problem within the only object says more than the whole type.
-                let mut objects = problems
-                    .into_iter()
-                    .filter(|(ty, _)| matches!(self.receiver.resolve(ty), Type::Object(_)));
-                match (sent, objects.next(), objects.next()) {
-                    (Type::Object(_), Some((_, problem)), None) => Some(problem),
-                    _ => differs(),
-                }
-            }
-            (Type::Object(sent), Type::Object(received)) => self.fields(sent, received, depth - 1),
-            (Type::Object(fields), Type::Map(value)) => {
-                worst(fields.iter().filter_map(|field| problem(&field.ty, value)))
-            }
-            (Type::List(sent), Type::List(received)) | (Type::Map(sent), Type::Map(received)) => {
-                problem(sent, received)
-            }
-            (Type::Tuple(sent), Type::Tuple(received)) if sent.len() == received.len() => {
-                let pairs = sent.iter().zip(received);
-                worst(pairs.filter_map(|(sent, received)| problem(sent, received)))
-            }
-            (Type::Tuple(items), Type::List(item)) => {
-                worst(items.iter().filter_map(|sent| problem(sent, item)))
-            }
-            (Type::Integer { min, max }, Type::Integer { min: lowest, max: highest }) => {
-                let fits = min >= lowest && max <= highest;
-                if fits { None } else { breaks(self.range(sent, received)) }
-            }
-            (Type::Integer { .. }, Type::Number) | (Type::Constant(_), Type::Text) => None,
-            (sent, received) if sent == received => None,
-            _ => differs(),
+        let is_same = self.sender.expanded(schemas[0]) == self.receiver.expanded(schemas[1]);
+        breaks(UNTRIED).filter(|_| !is_same || (trial.tried == 0 && !is_in_place))
+    }
+
+    /// Compares the results of commands or queries. `operations` has the old and the new form of each.
+    fn results(
+        &self,
+        kind: Kind,
+        operations: &[(Operation<'a>, Operation<'a>)],
+        changes: &mut Changes,
+    ) {
+        let (new, old) = (self.sender, self.receiver);
+        let has_own = |schema: &Schema| schema.results.keys().any(|(of, _)| *of == kind);
+        let is_by_operation = !operations.is_empty() && (has_own(old) || has_own(new));
+        if !is_by_operation {
+            self.payloads(kind.result(), changes);
+        }
+        for (was, is) in operations {
+            let problem = if is_by_operation {
+                let problem = self.comparison.problem(new.result(kind, is), old.result(kind, was));
+                problem.map(|it| Problem { text: format!("result {}", it.text), ..it })
+            } else {
+                other_variant(old.result_of(was, kind.result().of(old)), new, kind, is)
+            };
+            changes.add(kind.name(), was.name, problem);
         }
     }
 
-    fn fields(&self, sent: &'a [Field], received: &'a [Field], depth: usize) -> Option<Problem> {
-        let find = |fields: &'a [Field], name: &str| fields.iter().find(|it| it.name == name);
-        for field in received.iter().filter(|field| field.is_required) {
-            let name = &field.name;
-            let other = find(sent, name);
-            match (other.map(|other| other.is_required), self.is_sent_by_client) {
-                (Some(true), _) => {}
-                (None, true) => return breaks(format!("new field `{name}` has no default")),
-                (None, false) => return breaks(format!("field `{name}` is gone")),
-                (Some(false), true) => {
-                    return breaks(format!("field `{name}` has no default any more"));
+    /// Clients know an error by its code or by its name. They handle unknown errors as plain ones.
+    fn errors(&self, changes: &mut Changes) {
+        for error in &self.sender.errors {
+            let mut known = self.receiver.errors.iter();
+            let by_name = known.clone().find(|old| old.name == error.name);
+            let problem = match by_name.or_else(|| known.find(|old| old.code == error.code)) {
+                None => note(Impact::Safe, "is new"),
+                Some(old) if old.name != error.name => {
+                    breaks(format!("has the code of `{}`", old.name))
                 }
-                (Some(false), false) => return breaks(format!("field `{name}` may be absent")),
-            }
-        }
-        worst(sent.iter().filter_map(|field| {
-            let name = &field.name;
-            let Some(other) = find(received, name) else {
-                // Clients ignore new fields.
-                let is_refused = self.is_sent_by_client;
-                return breaks(format!("field `{name}` is gone")).filter(|_| is_refused);
+                Some(old) if old.code != error.code => {
+                    breaks(format!("has the code {} instead of {}", error.code, old.code))
+                }
+                Some(old) => self.comparison.problem(&error.fields, &old.fields),
             };
-            let Problem { impact, text } = self.problem(&field.ty, &other.ty, depth)?;
-            let text = match text.split_once("field `") {
-                Some((before, inner)) => format!("{before}field `{name}.{inner}"),
-                None => format!("field `{name}` {text}"),
-            };
-            Some(Problem { impact, text })
-        }))
-    }
-
-    /// Names the type of the new module.
-    fn name_of_new(&self, sent: &Type, received: &Type) -> String {
-        let (new, old) = if self.is_sent_by_client { (received, sent) } else { (sent, received) };
-        format!("{} instead of {}", name(new), name(old))
-    }
-
-    fn range(&self, sent: &Type, received: &Type) -> String {
-        let new = if self.is_sent_by_client { received } else { sent };
-        match new {
-            Type::Integer { min, max } => format!("is now from {min} to {max}"),
-            other => format!("is now {}", name(other)),
+            changes.add("error", &error.name, problem);
         }
     }
 }
 
-/// Returns the name of an enum's variant in serde's default form.
-fn name_of_variant(ty: &Type) -> Option<&str> {
-    match ty {
-        Type::Constant(name) => Some(name),
-        Type::Object(fields) => match &fields[..] {
-            [field] if field.is_required => Some(&field.name),
-            _ => None,
-        },
-        _ => None,
-    }
+const UNTRIED: &str = "may have another encoding, and could not be tried";
+
+/// A generated client fails if a result is not the variant that it expects (`x-returns`).
+fn other_variant(
+    expected: Option<Operation<'_>>,
+    new: &Schema,
+    kind: Kind,
+    operation: &Operation<'_>,
+) -> Option<Problem> {
+    let (expected, results) = (expected?.name, kind.result().of(new));
+    let is_kept = match new.result_of(operation, results) {
+        Some(result) => result.name == expected,
+        None => new.operations(results).iter().any(|result| result.name == expected),
+    };
+    breaks(format!("does not return `{expected}` any more")).filter(|_| !is_kept)
 }
 
-/// Names a type in messages.
-fn name(ty: &Type) -> String {
-    match ty {
-        Type::Any => "any value".to_owned(),
-        Type::Null => "null".to_owned(),
-        Type::Boolean => "true or false".to_owned(),
-        Type::Integer { .. } => "integer".to_owned(),
-        Type::Number => "number".to_owned(),
-        Type::Text => "text".to_owned(),
-        Type::Constant(text) => format!("`{text}`"),
-        Type::List(_) | Type::Tuple(_) => "list".to_owned(),
-        Type::Map(_) | Type::Object(_) => "object".to_owned(),
-        Type::Named(name) => name.clone(),
-        Type::All(_) => name(ty.outline()),
-        Type::OneOf(variants) => {
-            let names: Vec<String> = variants.iter().map(|variant| name(&variant.ty)).collect();
-            names.join(" or ")
-        }
-    }
+/// Prefers the first of two problems with the same impact.
+fn worse(one: Option<Problem>, other: Option<Problem>) -> Option<Problem> {
+    comparison::worst(one.into_iter().chain(other))
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    fn schema(command: Value, answer: Value) -> Schema {
-        let document = json!({
-            "name": "test", "version": "1.0.0", "command": command, "response": { "type": "null" },
-            "query": { "type": "null" }, "answer": answer, "request": { "type": "null" },
-            "$defs": {},
-        });
-        Schema::parse(document.to_string().as_bytes()).expect("it is a schema")
-    }
-
-    /// An enum with one variant `put`.
-    fn put(fields: Value, required: &[&str]) -> Value {
-        let content = json!({ "type": "object", "properties": fields, "required": required });
-        let put =
-            json!({ "type": "object", "properties": { "put": content }, "required": ["put"] });
-        json!({ "oneOf": [put] })
-    }
-
-    /// Returns the changes if the type of the commands, or else of the answers, changes like this.
-    fn changes(is_command: bool, old: &Value, new: &Value) -> Vec<String> {
-        let of = |ty: &Value| {
-            if is_command {
-                schema(ty.clone(), json!({ "type": "null" }))
-            } else {
-                schema(json!({ "type": "null" }), ty.clone())
-            }
-        };
-        let changes = of(old).changes_to(&of(new));
-        let words =
-            |change: &Change| change.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
-        changes.iter().map(words).collect()
-    }
-
-    #[test]
-    fn commands_may_only_accept_more_and_answers_only_promise_more() {
-        let text = json!({ "type": "string" });
-        let number = json!({ "type": "integer", "format": "uint32", "minimum": 0 });
-        let large = json!({ "type": "integer", "format": "uint64", "minimum": 0 });
-        let nullable = json!({ "type": ["string", "null"] });
-        let a = put(json!({ "a": text }), &["a"]);
-        let with_optional = put(json!({ "a": text, "b": text }), &["a"]);
-        let with_required = put(json!({ "a": text, "b": text }), &["a", "b"]);
-        let state = |names: &[&str]| put(json!({ "state": { "enum": names } }), &["state"]);
-        for (old, new, of_command, of_answer) in [
-            (&a, &a, "", ""),
-            (&a, &with_optional, "", ""),
-            (&a, &with_required, "breaks command put new field `b` has no default", ""),
-            (
-                &with_required,
-                &a,
-                "breaks command put field `b` is gone",
-                "breaks answer put field `b` is gone",
-            ),
-            (&with_required, &with_optional, "", "breaks answer put field `b` may be absent"),
-            (
-                &put(json!({ "n": number }), &["n"]),
-                &put(json!({ "n": large }), &["n"]),
-                "",
-                "breaks answer put field `n` is now from 0 to 18446744073709551615",
-            ),
-            (
-                &put(json!({ "n": text }), &["n"]),
-                &put(json!({ "n": nullable }), &["n"]),
-                "",
-                "breaks answer put field `n` is null instead of text",
-            ),
-            (
-                &state(&["on", "off"]),
-                &state(&["on", "off", "broken"]),
-                "",
-                "may break answer put field `state` can also be `broken`",
-            ),
-            (
-                &state(&["on", "off"]),
-                &state(&["on"]),
-                "breaks command put field `state` cannot be `off` any more",
-                "",
-            ),
-            (
-                &json!({ "enum": ["stop"] }),
-                &json!({ "enum": ["halt"] }),
-                "breaks command stop is gone, safe command halt is new",
-                "may break answer halt is new",
-            ),
-        ] {
-            assert_eq!(changes(true, old, new).join(", "), of_command, "{old} {new}");
-            assert_eq!(changes(false, old, new).join(", "), of_answer, "{old} {new}");
-        }
-    }
-}
+mod changes_test;

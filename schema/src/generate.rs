@@ -10,10 +10,16 @@ mod python;
 mod shapes;
 mod typescript;
 
-use crate::{Error, Field, Operation, Schema, Type};
+use heck::ToUpperCamelCase as _;
+
+use crate::{Error, Field, Kind, NamedError, Operation, Schema, Type};
 
 /// JavaScript represents all integers up to this one: 2^53 - 1.
 const SAFE_INTEGER_MAX: i128 = (1 << 53) - 1;
+
+/// Errors of the runtimes, and those of JavaScript that Python lacks.
+const ERROR_CLASSES: [&str; 5] =
+    ["Error", "QuorateError", "AggregateError", "EvalError", "RangeError"];
 
 /// Language of a generated client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,10 +76,12 @@ impl Schema {
         ]
     }
 
-    /// Returns the payloads and the named types.
+    /// Returns the payloads, the named types, the results and the fields of errors.
     fn roots(&self) -> impl Iterator<Item = (&str, &Type)> {
         let named = self.types.iter().map(|(name, definition)| (name.as_str(), &definition.ty));
-        self.payloads().into_iter().chain(named)
+        let results = self.results.iter().map(|((_, name), ty)| (name.as_str(), ty));
+        let errors = self.errors.iter().map(|error| (error.name.as_str(), &error.fields));
+        self.payloads().into_iter().chain(named).chain(results).chain(errors)
     }
 
     /// Calls `visitor` with each type and its place.
@@ -91,17 +99,27 @@ impl Schema {
         self.roots().for_each(|(place, ty)| visit(place, ty, visitor));
     }
 
-    /// Returns the type that a call of `operation` returns. Its name is that of the variant, or `None`
-    /// if the call returns any of `results`.
+    /// Returns the type that a call of `operation` returns, and the variant of the response or answer
+    /// that contains it, if any.
     fn returned<'a>(
         &'a self,
+        kind: Kind,
         operation: &Operation<'_>,
-        results: &'a Type,
     ) -> (Option<&'a str>, &'a Type) {
-        match self.result_of(operation, results) {
+        match self.result_of(operation, kind.result().of(self)) {
             Some(result) => (Some(result.name), result.argument.unwrap_or(&Type::Null)),
-            None => (None, results),
+            None => (None, self.result(kind, operation)),
         }
+    }
+
+    /// Returns the name for the class of an error. It must not hide a class of either language.
+    pub(crate) fn error_class(&self, error: &NamedError) -> String {
+        let name = error.name.to_upper_camel_case();
+        let name = format!("{}Error", name.strip_suffix("Error").unwrap_or(&name));
+        if python::may_be_built_in(&name) || ERROR_CLASSES.contains(&name.as_str()) {
+            return self.name.to_upper_camel_case() + &name;
+        }
+        name
     }
 }
 

@@ -3,7 +3,7 @@
 //! `quorate module build` makes the schema from the Rust types, and appends it to the module as the
 //! custom section [`SECTION`]. It is a JSON object with the name and version of the module, a
 //! JSON Schema for each kind of payload, and the named types in `$defs`. It describes the JSON form
-//! of the payloads, whatever codec the module has.
+//! of the payloads, whatever codec the module has. docs/module-abi.md specifies it.
 
 mod assemble;
 mod changes;
@@ -16,10 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-pub use changes::{Change, Impact};
+pub use changes::{Change, Converter, Impact, Interface};
 pub use generate::{Language, Precision};
 pub use section::SECTION;
-pub use types::{Definition, Field, Type, Variant};
+pub use types::{Definition, Field, NamedError, Type, Variant};
 
 /// Error of a schema.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +38,49 @@ pub enum Error {
     NoClient(String),
 }
 
+/// Kind of a payload. The number is that of the module ABI.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum Kind {
+    Command = 1,
+    Response = 2,
+    Query = 3,
+    Answer = 4,
+    Request = 5,
+}
+
+impl Kind {
+    /// Returns the key in the schema.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Command => "command",
+            Self::Response => "response",
+            Self::Query => "query",
+            Self::Answer => "answer",
+            Self::Request => "request",
+        }
+    }
+
+    fn of(self, schema: &Schema) -> &Type {
+        match self {
+            Self::Command => &schema.command,
+            Self::Response => &schema.response,
+            Self::Query => &schema.query,
+            Self::Answer => &schema.answer,
+            Self::Request => &schema.request,
+        }
+    }
+
+    fn is_sent_by_client(self) -> bool {
+        matches!(self, Self::Command | Self::Query)
+    }
+
+    /// Returns the kind that answers a command or a query.
+    fn result(self) -> Self {
+        if self == Self::Query { Self::Answer } else { Self::Response }
+    }
+}
+
 /// The schema of a module.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schema {
@@ -50,6 +93,9 @@ pub struct Schema {
     pub request: Type,
     /// Named types.
     pub types: BTreeMap<String, Definition>,
+    pub errors: Vec<NamedError>,
+    /// The whole response or answer of single commands and queries.
+    results: BTreeMap<(Kind, String), Type>,
     document: Value,
 }
 
@@ -78,7 +124,14 @@ impl Schema {
             None => Err(Error::Invalid(format!("it has no `{name}`"))),
         };
         let definitions = document["$defs"].as_object().into_iter().flatten();
+        let results = [Kind::Command, Kind::Query].into_iter().flat_map(|kind| {
+            let results = document["results"][kind.name()].as_object().into_iter().flatten();
+            results.map(move |(name, schema)| ((kind, name.clone()), types::parse(schema)))
+        });
+        let errors = document["errors"].as_array().into_iter().flatten();
         Ok(Self {
+            errors: errors.map(NamedError::parse).collect::<Result<_, _>>()?,
+            results: results.collect(),
             name: text("name")?,
             version: text("version")?,
             command: payload("command")?,
@@ -161,6 +214,13 @@ impl Schema {
     ) -> Option<Operation<'a>> {
         let name = operation.variant.returns.as_deref()?;
         self.operations(results).into_iter().find(|result| result.name == name)
+    }
+
+    /// Returns the type of the whole response to a command, or of the whole answer to a query.
+    fn result<'a>(&'a self, kind: Kind, operation: &Operation<'_>) -> &'a Type {
+        let any = kind.result().of(self);
+        let variant = || Some(&self.result_of(operation, any)?.variant.ty);
+        self.results.get(&(kind, operation.name.to_owned())).or_else(variant).unwrap_or(any)
     }
 }
 

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::{Schema, path_segment, types};
 
 const TEMPLATE: &str = include_str!("openapi.json");
+const PROBLEM: &str = "application/problem+json";
 /// Places in an operation of the template.
 const BODY: &str = "/post/requestBody/content/application~1json/schema";
 const RESULT: &str = "/post/responses/200/content/application~1json/schema";
@@ -29,12 +30,19 @@ impl Schema {
             let whole = &mut document["paths"][&path];
             set(whole, BODY, &self.document[body]);
             set(whole, place, &self.document[kind]);
+            if !self.errors.is_empty() {
+                whole["post"]["responses"]["422"] =
+                    json!({ "$ref": "#/components/responses/Refusal" });
+            }
             let whole = whole.clone();
             for operation in self.operations(payload) {
                 let name = operation.name;
                 let mut named = whole.clone();
                 if let Some(result) = results.and_then(|it| self.result_of(&operation, it)) {
                     set(&mut named, place, &result.variant.schema);
+                }
+                if let Some(result) = results.and(self.document["results"][body].get(name)) {
+                    set(&mut named, place, result);
                 }
                 set(&mut named, BODY, &operation.variant.schema["properties"][name]);
                 let post = &mut named["post"];
@@ -52,16 +60,47 @@ impl Schema {
         for (name, component) in &names {
             document["components"]["schemas"][component] = self.document["$defs"][name].clone();
         }
+        self.add_errors(&mut document["components"]);
         move_references(&mut document, &names);
         document
     }
 
-    /// Returns the names of the types with the few characters that OpenAPI allows.
+    /// Adds a type for each named error, and the response that is any of them or a plain problem.
+    fn add_errors(&self, components: &mut Value) {
+        let Some(errors) = self.document["errors"].as_array() else { return };
+        let problem = components["responses"]["Problem"]["content"][PROBLEM]["schema"].clone();
+        let mut forms = Vec::new();
+        for (error, json) in self.errors.iter().zip(errors) {
+            let mut schema = problem.clone();
+            schema["description"] = error.description.as_deref().unwrap_or(&error.name).into();
+            let properties = &mut schema["properties"];
+            properties["error"] = json!({ "type": "string", "const": error.name });
+            properties["code"] = json!({ "type": "integer", "const": error.code });
+            if let Some(fields) = json.get("fields") {
+                properties["fields"] = fields.clone();
+            }
+            if let Value::Array(required) = &mut schema["required"] {
+                required.extend(["code", "error", "fields"].map(Value::from));
+            }
+            let mut name = component(&self.error_class(error));
+            while components["schemas"].get(&name).is_some() {
+                name.push('_');
+            }
+            forms.push(json!({ "$ref": format!("#/components/schemas/{name}") }));
+            components["schemas"][name] = schema;
+        }
+        forms.push(problem);
+        components["responses"]["Refusal"] = json!({
+            "description": "The call was refused, and had no effect",
+            "content": { PROBLEM: { "schema": { "anyOf": forms } } },
+        });
+    }
+
+    /// Returns a different name for each type.
     fn component_names(&self) -> BTreeMap<&str, String> {
         let mut names = BTreeMap::new();
         for name in self.types.keys() {
-            let is_allowed = |char: char| char.is_ascii_alphanumeric() || "._-".contains(char);
-            let mut component = name.replace(|char| !is_allowed(char), "_");
+            let mut component = component(name);
             while component.is_empty()
                 || component != *name && self.types.contains_key(&component)
                 || names.values().any(|other| *other == component)
@@ -72,6 +111,11 @@ impl Schema {
         }
         names
     }
+}
+
+/// Returns a name with the few characters that OpenAPI allows.
+fn component(name: &str) -> String {
+    name.replace(|char: char| !char.is_ascii_alphanumeric() && !"._-".contains(char), "_")
 }
 
 fn set(operation: &mut Value, pointer: &str, schema: &Value) {
@@ -120,5 +164,33 @@ mod tests {
         assert!(post("/v1/stream")["responses"]["200"]["headers"]["Quorate-Session"].is_object());
         assert!(post("/v1/ack")["requestBody"].is_object());
         assert!(post("/v1/query/totals")["requestBody"].is_null());
+    }
+
+    #[test]
+    fn results_and_errors_have_their_own_types() {
+        let account = json!({ "$ref": "#/$defs/Account" });
+        let fields = json!({ "type": "object", "properties": { "account": account } });
+        let schema = json!({
+            "name": "bank", "version": "1.0.0", "command": { "enum": ["open", "close"] },
+            "response": true, "query": null, "answer": null, "request": null,
+            "results": { "command": { "open": account, "close": { "type": "null" } } },
+            "errors": [{ "name": "not-empty", "code": 7, "fields": fields }],
+            "$defs": { "Account": { "type": "string" } },
+        });
+        let document = Schema::parse(schema.to_string().as_bytes()).expect("it is valid").openapi();
+        let follow = |value: &Value| {
+            let pointer = value["$ref"].as_str().and_then(|it| it.strip_prefix('#'));
+            pointer.and_then(|it| document.pointer(it)).expect("the reference has a target")
+        };
+        let result = |path: &str| document["paths"][path].pointer(RESULT).expect("a result");
+        assert_eq!(follow(result("/v1/call/open"))["type"], "string");
+        assert_eq!(result("/v1/call/close")["type"], "null");
+        let refusal = follow(&document["paths"]["/v1/call/close"]["post"]["responses"]["422"]);
+        let error = &follow(&refusal["content"][PROBLEM]["schema"]["anyOf"][0])["properties"];
+        assert_eq!(
+            (&error["error"]["const"], &error["code"]["const"]),
+            (&json!("not-empty"), &json!(7))
+        );
+        assert_eq!(follow(&error["fields"]["properties"]["account"])["type"], "string");
     }
 }

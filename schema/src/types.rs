@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::Operation;
+use crate::{Error, Operation};
 
 /// Type of a value in JSON.
 #[derive(Debug, Clone, PartialEq)]
@@ -59,6 +59,8 @@ pub struct Variant {
     pub description: Option<String>,
     /// Name of the response or answer to this command or query (`x-returns`).
     pub returns: Option<String>,
+    /// Old names that the module still accepts (`x-aliases`).
+    pub aliases: Vec<String>,
     /// The variant as JSON Schema.
     pub schema: Value,
 }
@@ -76,12 +78,35 @@ impl Definition {
     }
 }
 
+/// An application error with a name and fields.
+#[derive(Debug, Clone, PartialEq)]
+pub struct NamedError {
+    pub name: String,
+    pub code: u32,
+    pub description: Option<String>,
+    /// An object.
+    pub fields: Type,
+}
+
+impl NamedError {
+    pub(crate) fn parse(error: &Value) -> Result<Self, Error> {
+        let code = error["code"].as_u64().and_then(|code| u32::try_from(code).ok());
+        let Some((name, code)) = error["name"].as_str().zip(code) else {
+            return Err(Error::Invalid(format!("the error {error} needs a `name` and a `code`")));
+        };
+        let fields = error.get("fields").map_or(Type::Object(Vec::new()), parse);
+        Ok(Self { name: name.to_owned(), code, description: description(error), fields })
+    }
+}
+
 impl Variant {
     fn parse(schema: &Value) -> Self {
+        let aliases = schema["x-aliases"].as_array().into_iter().flatten();
         Self {
             ty: parse(schema),
             description: description(schema),
             returns: schema["x-returns"].as_str().map(str::to_owned),
+            aliases: aliases.filter_map(Value::as_str).map(str::to_owned).collect(),
             schema: schema.clone(),
         }
     }
@@ -168,6 +193,7 @@ fn own_type(fields: &Map<String, Value>) -> Type {
                 ty: of_type(name, fields),
                 description: None,
                 returns: None,
+                aliases: Vec::new(),
                 schema: serde_json::json!({ "type": name }),
             };
             Type::OneOf(names.map(variant).collect())
@@ -205,7 +231,7 @@ fn of_type(name: &str, schema: &Map<String, Value>) -> Type {
     }
 }
 
-fn integer(schema: &Map<String, Value>) -> Type {
+pub(crate) fn integer(schema: &Map<String, Value>) -> Type {
     let format = schema.get("format").and_then(Value::as_str).unwrap_or_default();
     let (is_signed, bits) = match format.strip_prefix("uint") {
         Some(bits) => (false, bits),

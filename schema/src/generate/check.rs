@@ -37,6 +37,10 @@ impl Schema {
                 ));
             }
         }
+        let mut codes = BTreeSet::new();
+        if let Some(error) = self.errors.iter().find(|error| !codes.insert(error.code)) {
+            return Err(format!("two errors have the code {}; change one", error.code));
+        }
         let mut names = self.commands().into_iter().chain(self.queries()).map(|it| it.name);
         match names.find(|name| matches!(*name, "" | "." | "..")) {
             Some(name) => Err(format!("a URL cannot have the name `{name}`; rename the variant")),

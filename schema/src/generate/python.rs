@@ -8,7 +8,7 @@ use heck::{ToSnakeCase as _, ToUpperCamelCase as _};
 use super::merge::Merged;
 use super::names::{Scope, identifier, is_identifier};
 use super::{Language, Precision, comment_lines, heading, quoted, shapes, union};
-use crate::{Field, Operation, Schema, Type, path_segment};
+use crate::{Field, Kind, NamedError, Operation, Schema, Type, path_segment};
 
 const RUNTIME: &str = include_str!("runtime.py");
 /// Names of types that get a `_`, although the runtime does not use them.
@@ -52,7 +52,7 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     let request = types.inline(&schema.request, "Request");
 
     let mut members = Scope::default();
-    let mut methods = types.methods(Action::Call, &mut members);
+    let mut methods = types.methods(Kind::Command, &mut members);
     if methods.is_empty() {
         methods.push(Method {
             name: "run".to_owned(),
@@ -78,8 +78,9 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
         });
     } else {
         let name = types.add_name(&format!("{class}Queries"));
-        queries = Some((name, types.methods(Action::Ask, &mut Scope::default())));
+        queries = Some((name, types.methods(Kind::Query, &mut Scope::default())));
     }
+    schema.errors.iter().for_each(|error| types.define_error(error));
 
     let mut file = std::mem::take(&mut types.text);
     for is_async in [false, true] {
@@ -135,12 +136,6 @@ fn runtime(schema: &Schema, precision: Precision, members: &mut Scope, code: &st
 /// The last parameter of a command.
 const KEY: &str = "idempotency_key: str | None = None";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Action {
-    Call,
-    Ask,
-}
-
 /// The method for a command or query.
 struct Method {
     name: String,
@@ -183,7 +178,7 @@ fn runtime_names() -> Scope {
     names
 }
 
-fn may_be_built_in(name: &str) -> bool {
+pub(super) fn may_be_built_in(name: &str) -> bool {
     let others = ["Warning", "Exception", "ExceptionGroup", "Exit", "Iteration", "Interrupt"];
     name.starts_with(|char: char| char.is_ascii_lowercase())
         || ["Ellipsis", "NotImplemented"].contains(&name)
@@ -340,14 +335,28 @@ impl<'a> Types<'a> {
         self.inline(ty, &format!("{context}{}", tags.collect::<String>()))
     }
 
-    fn methods(&mut self, action: Action, members: &mut Scope) -> Vec<Method> {
+    /// Defines the class of an error, and registers it with the runtime.
+    fn define_error(&mut self, error: &NamedError) {
+        let name = self.add_name(&self.schema.error_class(error));
+        let fields = self.inline(&error.fields, &format!("{name}Fields"));
+        let description = error.description.as_ref().map(|it| docstring(it, "    ") + "\n");
+        let (description, code) = (description.unwrap_or_default(), error.code);
+        let _ = write!(
+            self.text,
+            "\nclass {name}(QuorateError):\n{description}    fields: {fields}\n\n\
+             _ERRORS[{code}] = {name}\n"
+        );
+    }
+
+    /// `kind` is a command or a query.
+    fn methods(&mut self, kind: Kind, members: &mut Scope) -> Vec<Method> {
         let schema = self.schema;
-        let (operations, results, function, key) = match action {
-            Action::Call => (schema.commands(), &schema.response, "_call", ", idempotency_key"),
-            Action::Ask => (schema.queries(), &schema.answer, "_ask", ""),
-        };
+        let operations = schema.operations(kind.of(schema));
+        let is_command = kind == Kind::Command;
+        let (function, key) =
+            if is_command { ("_call", ", idempotency_key") } else { ("_ask", "") };
         let method = |operation: &Operation<'_>| {
-            let (returns, result) = schema.returned(operation, results);
+            let (returns, result) = schema.returned(kind, operation);
             let context = operation.name.to_upper_camel_case();
             let result = self.inline(result, &format!("{context}Result"));
             let (mut parameters, content) = match operation.argument {
@@ -359,7 +368,7 @@ impl<'a> Types<'a> {
                     )
                 }),
             };
-            if action == Action::Call {
+            if is_command {
                 if !parameters.iter().any(|parameter| parameter == "*") {
                     parameters.push("*".to_owned());
                 }

@@ -64,6 +64,10 @@ class QuorateError(Exception):
         self.code = code
 
 
+#: The classes of the module's named errors, by code.
+_ERRORS: dict[int, Any] = {}
+
+
 class _Client:
     """The parts that the blocking client and the client for asyncio share."""
 
@@ -132,11 +136,12 @@ class Quorate(_Client, Generic[_Command, _Request]):
 
     def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
         """Runs a command. `returns` is the variant of the response that holds the result."""
-        return _result(_exchange(self._link.command(path, content, key)), "response", returns)
+        text = _exchange(self._link.command(path, content, key))
+        return _result(text, "response" + path, returns)
 
     def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
-        return _result(_exchange(self._link.query(path, content)), "answer", returns)
+        return _result(_exchange(self._link.query(path, content)), "answer" + path, returns)
 
 
 class _AsyncQuorate(_Client, Generic[_Command, _Request]):
@@ -176,11 +181,12 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
     async def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
         """Runs a command. `returns` is the variant of the response that holds the result."""
         text = await _async_exchange(self._link.command(path, content, key))
-        return _result(text, "response", returns)
+        return _result(text, "response" + path, returns)
 
     async def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
-        return _result(await _async_exchange(self._link.query(path, content)), "answer", returns)
+        text = await _async_exchange(self._link.query(path, content))
+        return _result(text, "answer" + path, returns)
 
 
 # The rules of the API, without input and output.
@@ -326,7 +332,14 @@ class _Call:
             is_refused = slug in ("application-error", "module-trapped", "key-used")
             # Only these are outcomes of the command. Others say nothing about earlier attempts.
             if applied == "yes" or (applied == "no" and is_refused):
-                raise QuorateError(slug, message, applied, problem.get("code"))
+                code = problem.get("code")
+                if code not in _ERRORS:
+                    raise QuorateError(slug, message, applied, code)
+                named = _ERRORS[code](slug, message, applied, code)
+                # Old nodes send no fields.
+                fields = problem.get("fields", {})
+                named.fields = _decode(fields, _SHAPES.get(f"error/{code}", "any"))
+                raise named
             had_no_effect = applied == "no" or problem.get("attempt") == "not-applied"
         else:
             slug, message, had_no_effect = "http", f"status {status}: {text}", False
@@ -405,8 +418,10 @@ class _TlsContext(ssl.SSLContext):
 
 
 def _result(text: bytes, kind: str, returns: str | None) -> Any:
+    """`kind` may end with the path of a command or query, which can have a result of its own."""
+    shape = _SHAPES.get(kind) or _SHAPES.get(kind.partition("/")[0], "any")
     try:
-        result = _decode(json.loads(text), _SHAPES.get(kind, "any"))
+        result = _decode(json.loads(text), shape)
     except ValueError:
         raise QuorateError("http", f"the response is not JSON: {text!r}", "unknown") from None
     if returns is None:

@@ -46,6 +46,9 @@ export class QuorateError extends Error {
   }
 }
 
+/** The classes of the module's named errors, by code. */
+const ERRORS = new Map<number | undefined, typeof QuorateError>();
+
 /** Calls a module through any node of its cluster. */
 export class Quorate<C, N> {
   // No method of a module has a `$` in its name.
@@ -175,7 +178,7 @@ class ClusterLink {
       const headers = { "idempotency-key": key, "quorate-session": this.session };
       return (await this.post(`${url}/v1/call${path}`, headers, body, signal)).text();
     });
-    return decode(parse(text), shapeOf("response"));
+    return decode(parse(text), SHAPES[`response${path}`] ?? shapeOf("response"));
   }
 
   async ask(path: string, content: unknown, options: Options): Promise<unknown> {
@@ -183,7 +186,7 @@ class ClusterLink {
     const text = await this.retry(options, "no", async (url, { signal }) =>
       (await this.post(`${url}/v1/query${path}`, {}, body, signal)).text(),
     );
-    return decode(parse(text), shapeOf("answer"));
+    return decode(parse(text), SHAPES[`answer${path}`] ?? shapeOf("answer"));
   }
 
   /** `ownsSession` is true if the session ends with the loop. */
@@ -449,7 +452,14 @@ function problem(status: number, text: string): QuorateError | AttemptFailure {
   const message = `${title}: ${detail}${/^(invalid-payload|unknown-)/.test(slug) ? ADVICE : ""}`;
   const isRefused = ["application-error", "module-trapped", "key-used"].includes(slug);
   if (applied === "yes" || (applied === "no" && isRefused)) {
-    return new QuorateError(slug, message, applied, typeof code === "number" ? code : undefined);
+    const number = typeof code === "number" ? code : undefined;
+    const Named = ERRORS.get(number);
+    if (Named === undefined) return new QuorateError(slug, message, applied, number);
+    // Old nodes send no fields.
+    const { fields = {} } = parse(text) as { fields?: unknown };
+    return Object.assign(new Named(slug, message, applied, number), {
+      fields: decode(fields, shapeOf(`error/${number}`), applied),
+    });
   }
   return new AttemptFailure(slug, message, scope, applied === "no" || attempt === "not-applied");
 }
@@ -666,19 +676,19 @@ function parse(text: string): unknown {
   }
 }
 
-/** Gives each integer of a parsed value the type that the module declares. */
-function decode(value: unknown, declared: JsonShape): unknown {
+/** Gives each integer of a parsed value the type that the module declares. `applied` is for errors. */
+function decode(value: unknown, declared: JsonShape, applied: "yes" | "no" = "yes"): unknown {
   const shape = select(value, declared);
   if (typeof value === "bigint") {
     const isSafe = Number.isSafeInteger(Number(value));
     if (shape === "float" || (isSafe && !(EXACT && shape === "wide"))) return Number(value);
     if (EXACT) return value;
-    throw largeNumber(value, "yes");
+    throw largeNumber(value, applied);
   }
-  if (Array.isArray(value)) return value.map((item, at) => decode(item, partOf(shape, at)));
+  const part = (item: unknown, key: number | string) => decode(item, partOf(shape, key), applied);
+  if (Array.isArray(value)) return value.map(part);
   if (!isObject(value)) return value;
-  const entries = Object.entries(value);
-  return Object.fromEntries(entries.map(([name, it]) => [name, decode(it, partOf(shape, name))]));
+  return Object.fromEntries(Object.entries(value).map(([name, it]) => [name, part(it, name)]));
 }
 
 /** Writes JSON. `applied` is for errors. */

@@ -18,6 +18,10 @@ pub(super) fn entries(schema: &Schema, language: Language) -> Vec<String> {
             }));
         }
     }
+    types.extend(schema.results.iter().map(|((kind, name), ty)| {
+        (format!("{}/{}", kind.result().name(), path_segment(name)), ty)
+    }));
+    types.extend(schema.errors.iter().map(|it| (format!("error/{}", it.code), &it.fields)));
     types.extend(schema.types.iter().map(|(name, it)| (format!("#{name}"), &it.ty)));
     types.iter().map(|(key, ty)| format!("{}: {}", quoted(key), shapes.of(ty))).collect()
 }

@@ -10,7 +10,7 @@ use super::names::{Scope, identifier, is_identifier};
 use super::{
     Language, Precision, comment_lines, has_required, heading, is_wide, quoted, shapes, union,
 };
-use crate::{Field, Operation, Schema, Type, Variant, path_segment};
+use crate::{Field, Kind, Operation, Schema, Type, Variant, path_segment};
 
 const RUNTIME: &str = include_str!("runtime.ts");
 /// Names of types that are exported with `_`.
@@ -55,6 +55,8 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     let class = identifier(&schema.name.to_upper_camel_case(), TYPES);
     let class = if schema.types.contains_key(&class) { class + "Client" } else { class };
     let (class, export_class) = declare(&class, "");
+    let errors = schema.errors.iter().map(|it| (it, declare(&schema.error_class(it), "")));
+    let errors: Vec<_> = errors.collect();
     let types = Types { schema, precision, names };
 
     let mut members = Scope::default();
@@ -71,6 +73,15 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
         let (name, export) = &types.names[name.as_str()];
         let _ =
             write!(file, "{comment}{export}type {name} ={};\n\n", types.top_level(&definition.ty));
+    }
+    for (error, (name, export)) in errors {
+        let comment = comment(error.description.as_deref(), "");
+        let (fields, code) = (types.inline(&error.fields), error.code);
+        let _ = write!(
+            file,
+            "{comment}{export}class {name} extends QuorateError {{\n  \
+             declare readonly fields: {fields};\n}}\nERRORS.set({code}, {name});\n\n"
+        );
     }
     let (command, request) = (types.inline(&schema.command), types.inline(&schema.request));
     let _ = write!(
@@ -97,7 +108,7 @@ impl Types<'_> {
         let commands = schema.commands();
         let mut text = String::new();
         for operation in &commands {
-            let (returns, result) = schema.returned(operation, &schema.response);
+            let (returns, result) = schema.returned(Kind::Command, operation);
             let (parameters, arguments) = self.parameters(operation, returns);
             let result = self.result(result);
             let mut method = |name: &str, description: Option<&str>| {
@@ -142,7 +153,7 @@ impl Types<'_> {
         let mut members = Scope::default();
         let mut text = "  readonly query = {\n".to_owned();
         for operation in &queries {
-            let (returns, result) = schema.returned(operation, &schema.answer);
+            let (returns, result) = schema.returned(Kind::Query, operation);
             let name = members.add(identifier(&operation.name.to_lower_camel_case(), &[]));
             let comment = comment(operation.variant.description.as_deref(), "    ");
             let (parameters, arguments) = self.parameters(operation, returns);

@@ -1,0 +1,374 @@
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+use std::marker::PhantomData;
+
+use schemars::JsonSchema;
+use schemars::generate::SchemaSettings;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::*;
+
+fn schema(command: Value, answer: Value) -> Schema {
+    let document = json!({
+        "name": "test", "version": "1.0.0", "command": command, "response": { "type": "null" },
+        "query": { "type": "null" }, "answer": answer, "request": { "type": "null" },
+        "$defs": {},
+    });
+    Schema::parse(document.to_string().as_bytes()).expect("it is a schema")
+}
+
+/// An enum with one variant `put`.
+fn put(fields: Value, required: &[&str]) -> Value {
+    let content = json!({ "type": "object", "properties": fields, "required": required });
+    let put = json!({ "type": "object", "properties": { "put": content }, "required": ["put"] });
+    json!({ "oneOf": [put] })
+}
+
+/// Returns the changes if the type of the commands, or else of the answers, changes like this.
+fn changes(is_command: bool, old: &Value, new: &Value) -> Vec<String> {
+    let of = |ty: &Value| {
+        if is_command {
+            schema(ty.clone(), json!({ "type": "null" }))
+        } else {
+            schema(json!({ "type": "null" }), ty.clone())
+        }
+    };
+    between_schemas(&of(old), &of(new))
+}
+
+fn between_schemas(old: &Schema, new: &Schema) -> Vec<String> {
+    let interface = |schema| Interface { codec: "json", schema: Some(schema), converter: None };
+    lines(&interface(old).changes_to(&interface(new)))
+}
+
+fn lines(changes: &[Change]) -> Vec<String> {
+    let words =
+        |change: &Change| change.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+    changes.iter().map(words).collect()
+}
+
+#[test]
+fn commands_may_only_accept_more_and_answers_only_promise_more() {
+    let text = json!({ "type": "string" });
+    let number = json!({ "type": "integer", "format": "uint32", "minimum": 0 });
+    let large = json!({ "type": "integer", "format": "uint64", "minimum": 0 });
+    let nullable = json!({ "type": ["string", "null"] });
+    let a = put(json!({ "a": text }), &["a"]);
+    let with_optional = put(json!({ "a": text, "b": text }), &["a"]);
+    let with_required = put(json!({ "a": text, "b": text }), &["a", "b"]);
+    let state = |names: &[&str]| put(json!({ "state": { "enum": names } }), &["state"]);
+    for (old, new, of_command, of_answer) in [
+        (&a, &a, "", ""),
+        (&a, &with_optional, "", ""),
+        (&a, &with_required, "breaks command put new field `b` has no default", ""),
+        (
+            &with_required,
+            &a,
+            "breaks command put field `b` is gone",
+            "breaks answer put field `b` is gone",
+        ),
+        (&with_required, &with_optional, "", "breaks answer put field `b` may be absent"),
+        (
+            &put(json!({ "n": number }), &["n"]),
+            &put(json!({ "n": large }), &["n"]),
+            "",
+            "breaks answer put field `n` is now from 0 to 18446744073709551615",
+        ),
+        (
+            &put(json!({ "n": text }), &["n"]),
+            &put(json!({ "n": nullable }), &["n"]),
+            "",
+            "breaks answer put field `n` is null instead of text",
+        ),
+        (
+            &state(&["on", "off"]),
+            &state(&["on", "off", "broken"]),
+            "",
+            "may break answer put field `state` can also be `broken`",
+        ),
+        (
+            &state(&["on", "off"]),
+            &state(&["on"]),
+            "breaks command put field `state` cannot be `off` any more",
+            "",
+        ),
+        (
+            &json!({ "enum": ["stop"] }),
+            &json!({ "enum": ["halt"] }),
+            "breaks command stop is gone, safe command halt is new",
+            "may break answer halt is new",
+        ),
+    ] {
+        assert_eq!(changes(true, old, new).join(", "), of_command, "{old} {new}");
+        assert_eq!(changes(false, old, new).join(", "), of_answer, "{old} {new}");
+    }
+}
+
+trait Payload: Serialize + DeserializeOwned + JsonSchema {}
+impl<T: Serialize + DeserializeOwned + JsonSchema> Payload for T {}
+
+/// Converts a payload of type `T` as quorate-guest does. All other payloads are `()`.
+struct Code<T>(Kind, &'static str, PhantomData<T>);
+
+impl<T: Payload> Code<T> {
+    fn schema(&self) -> Schema {
+        let settings = SchemaSettings::draft2020_12();
+        let settings = if self.0.is_sent_by_client() { settings } else { settings.for_serialize() };
+        let mut generator = settings.into_generator();
+        let mut document = schema(json!({ "type": "null" }), json!({ "type": "null" })).document;
+        document[self.0.name()] = generator.subschema_for::<T>().to_value();
+        document["$defs"] = generator.take_definitions(true).into();
+        Schema::parse(document.to_string().as_bytes()).unwrap()
+    }
+}
+
+impl<T: Payload> Converter for Code<T> {
+    fn encode(&self, kind: Kind, json: &[u8]) -> Result<Vec<u8>, String> {
+        if kind != self.0 {
+            return Ok(Vec::new());
+        }
+        let value: T = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        Ok(match self.1 {
+            "json" => serde_json::to_vec(&value).unwrap(),
+            _ => postcard::to_allocvec(&value).unwrap(),
+        })
+    }
+
+    fn decode(&self, kind: Kind, payload: &[u8]) -> Result<Vec<u8>, String> {
+        if kind != self.0 {
+            return Ok(b"null".to_vec());
+        }
+        let value: T = match (self.1, postcard::take_from_bytes(payload)) {
+            ("json", _) => serde_json::from_slice(payload).map_err(|error| error.to_string())?,
+            (_, Ok((value, []))) => value,
+            _ => return Err("malformed".to_owned()),
+        };
+        Ok(serde_json::to_vec(&value).unwrap())
+    }
+}
+
+fn between<Old: Payload, New: Payload>(kind: Kind, codecs: [&'static str; 2]) -> Vec<Change> {
+    let old = Code::<Old>(kind, codecs[0], PhantomData);
+    let new = Code::<New>(kind, codecs[1], PhantomData);
+    let schemas = [old.schema(), new.schema()];
+    let old = Interface { codec: old.1, schema: Some(&schemas[0]), converter: Some(&old) };
+    old.changes_to(&Interface { codec: new.1, schema: Some(&schemas[1]), converter: Some(&new) })
+}
+
+/// Has `x` for a refusal, and `.` otherwise: for a command and a response with JSON, and then for both
+/// with Postcard.
+fn verdicts<Old: Payload, New: Payload>() -> String {
+    let mut verdicts = String::new();
+    for codec in ["json", "postcard"] {
+        for kind in [Kind::Command, Kind::Response] {
+            let changes = between::<Old, New>(kind, [codec; 2]);
+            println!("{codec}: {:#?}", lines(&changes));
+            verdicts.push(if changes.iter().any(|it| it.impact == Impact::Breaks) {
+                'x'
+            } else {
+                '.'
+            });
+        }
+    }
+    verdicts
+}
+
+macro_rules! payloads {
+    ($($item:item)*) => { $(#[derive(Serialize, Deserialize, JsonSchema)] $item)* };
+}
+
+payloads! {
+    enum Old { Get(String), Ping, Send { from: u64, to: u64 } }
+}
+
+#[test]
+fn postcard_allows_new_variants_only_at_the_end() {
+    payloads! {
+        enum Appended { Get(String), Ping, Send { from: u64, to: u64 }, Stop, Put(u8) }
+        enum Inserted { Delete(String), Get(String), Ping, Send { from: u64, to: u64 } }
+        // This has the same schema as `Old`.
+        enum Reordered { Ping, Get(String), Send { from: u64, to: u64 } }
+    }
+    assert_eq!(verdicts::<Old, Old>(), "....");
+    assert_eq!(verdicts::<Old, Appended>(), "....");
+    assert_eq!(verdicts::<Appended, Old>(), "x.x.");
+    assert_eq!(verdicts::<Old, Inserted>(), "..xx");
+    assert_eq!(verdicts::<Old, Reordered>(), "..xx");
+    assert_eq!(verdicts::<Vec<Option<Old>>, Vec<Option<Appended>>>(), "....");
+    assert_eq!(verdicts::<Vec<Option<Old>>, Vec<Option<Reordered>>>(), "..xx");
+    let changes = lines(&between::<Old, Inserted>(Kind::Command, ["postcard"; 2]));
+    let misread =
+        r#"breaks command Get has another encoding: {"Get":"a3"} is read as {"Delete":"a3"}"#;
+    assert!(changes.contains(&misread.to_owned()), "{changes:#?}");
+}
+
+#[test]
+fn postcard_allows_no_new_or_moved_field() {
+    payloads! {
+        struct Flags { a: bool, b: Option<u8>, c: bool, d: Option<u8> }
+        struct Added { a: bool, b: Option<u8>, c: bool, d: Option<u8>, e: Option<u8> }
+        struct FlagsSwapped { c: bool, b: Option<u8>, a: bool, d: Option<u8> }
+        struct OptionsSwapped { a: bool, d: Option<u8>, c: bool, b: Option<u8> }
+        enum Swapped { Get(String), Ping, Send { to: u64, from: u64 } }
+    }
+    assert_eq!(verdicts::<Flags, Added>(), "..xx");
+    assert_eq!(verdicts::<Flags, FlagsSwapped>(), "..xx");
+    assert_eq!(verdicts::<Flags, OptionsSwapped>(), "..xx");
+    assert_eq!(verdicts::<Old, Swapped>(), "..xx");
+}
+
+#[test]
+fn postcard_allows_other_types_with_the_same_bytes() {
+    assert_eq!(verdicts::<u32, u64>(), ".x.x");
+    assert_eq!(verdicts::<u64, u32>(), "x.x.");
+    assert_eq!(verdicts::<u64, u128>(), ".x.x");
+    assert_eq!(verdicts::<u128, u64>(), "x.x.");
+    assert_eq!(verdicts::<u8, u16>(), ".xxx");
+    assert_eq!(verdicts::<u32, i64>(), ".xxx");
+    assert_eq!(verdicts::<f32, f64>(), "..xx");
+    assert_eq!(verdicts::<String, Option<String>>(), ".xxx");
+    assert_eq!(verdicts::<[u8; 2], Vec<u8>>(), ".xxx");
+}
+
+#[test]
+fn another_codec_breaks_clients_also_without_schemas() {
+    let expected = ["breaks codec is postcard instead of json"];
+    assert_eq!(lines(&between::<Old, Old>(Kind::Command, ["json", "postcard"])), expected);
+    let interface = |codec| Interface { codec, schema: None, converter: None };
+    assert_eq!(lines(&interface("json").changes_to(&interface("postcard"))), expected);
+}
+
+#[test]
+fn aliases_keep_old_commands_working() {
+    payloads! {
+        enum Renamed { Get(String), Ping, Move { from: u64, to: u64 } }
+        enum Aliased {
+            Get(String),
+            #[serde(alias = "Ping")]
+            Hello,
+            #[serde(alias = "Send")]
+            Move { #[serde(alias = "from")] payer: u64, to: u64 },
+        }
+        enum AliasedAndChanged {
+            Get(String),
+            Ping,
+            #[serde(alias = "Send")]
+            Move { from: u64, to: u64, fee: u64 },
+        }
+        enum FieldIgnored { Get(String), Ping, Send { #[serde(default)] payer: u64, to: u64 } }
+    }
+    assert_eq!(verdicts::<Old, Renamed>(), "x.xx");
+    assert_eq!(
+        lines(&between::<Old, Aliased>(Kind::Command, ["postcard"; 2])),
+        [
+            "safe command Ping is an old name of `Hello`",
+            "safe command Send is an old name of `Move`"
+        ]
+    );
+    assert_eq!(between::<Vec<Old>, Vec<Aliased>>(Kind::Command, ["json"; 2]), []);
+    let changes = lines(&between::<Old, AliasedAndChanged>(Kind::Command, ["json"; 2]));
+    assert!(changes[0].starts_with("breaks command Send is refused: missing field `fee`"));
+    assert_eq!(verdicts::<Old, FieldIgnored>(), "xxxx");
+}
+
+#[test]
+fn alias_does_not_help_clients_that_receive_the_new_name() {
+    payloads! {
+        struct Old { from: u64 }
+        struct New { #[serde(alias = "from")] payer: u64 }
+    }
+    assert_eq!(verdicts::<Old, New>(), ".x.x");
+}
+
+#[test]
+fn breaks_that_only_the_code_shows_are_found() {
+    payloads! {
+        #[serde(deny_unknown_fields)]
+        struct Strict { a: u8 }
+        struct Wider { a: u8, b: Option<u8> }
+        struct Outer { id: u8, #[serde(flatten)] inner: Wider }
+        struct Narrower { id: u8, a: u8 }
+    }
+    assert_eq!(verdicts::<Strict, Wider>(), ".xxx");
+    assert_eq!(verdicts::<String, std::net::Ipv4Addr>(), "x.xx");
+    assert_eq!(between::<Outer, Outer>(Kind::Command, ["json"; 2]), []);
+    assert_eq!(between::<Outer, Narrower>(Kind::Command, ["json"; 2])[0].impact, Impact::Breaks);
+}
+
+#[test]
+fn postcard_type_without_an_example_must_stay_in_place() {
+    // Its schema is that of any string.
+    type Address = std::net::SocketAddr;
+    payloads! {
+        enum Old { Get(u8), Join(Address) }
+        enum Appended { Get(u8), Join(Address), Leave(Address) }
+        enum Inserted { Get(u8), Leave(Address), Join(Address) }
+    }
+    assert_eq!(verdicts::<Old, Appended>(), "....");
+    assert_eq!(verdicts::<Old, Inserted>(), "..xx");
+}
+
+#[test]
+fn recursive_types_are_compared_to_their_end() {
+    payloads! {
+        enum Old { Sum(Box<Old>, Box<Old>), Not(Box<Old>), Number(u32) }
+        enum New { Not(Box<New>), Sum(Box<New>, Box<New>), Number(u32) }
+    }
+    assert_eq!(verdicts::<Old, Old>(), "....");
+    assert_eq!(verdicts::<Old, New>(), "..xx");
+}
+
+/// A schema with the fields of `more`.
+fn with(command: Value, more: Value) -> Schema {
+    let mut document = schema(command, json!({ "type": "null" })).document;
+    document.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    Schema::parse(document.to_string().as_bytes()).unwrap()
+}
+
+#[test]
+fn each_command_keeps_its_own_result() {
+    let (text, number) = (json!({ "type": "string" }), json!({ "type": "number" }));
+    let module = |command: Value, results: Value| {
+        let response = json!({ "anyOf": [text, number] });
+        with(command, json!({ "response": response, "results": { "command": results } }))
+    };
+    let old = module(json!({ "enum": ["a", "b"] }), json!({ "a": text, "b": number }));
+    let swapped = module(json!({ "enum": ["a", "b"] }), json!({ "a": number, "b": number }));
+    assert_eq!(
+        between_schemas(&old, &swapped),
+        ["breaks command a result is number instead of text"]
+    );
+    let aliased = json!({ "oneOf": [{ "const": "c", "x-aliases": ["a"] }, { "const": "b" }] });
+    let renamed = module(aliased, json!({ "c": text, "b": number }));
+    assert_eq!(between_schemas(&old, &renamed), ["safe command a is an old name of `c`"]);
+
+    let tagged = |returns| {
+        let command = json!({ "oneOf": [{ "const": "a", "x-returns": returns }] });
+        with(command, json!({ "response": { "enum": ["done", "queued"] } }))
+    };
+    let changes = between_schemas(&tagged("done"), &tagged("queued"));
+    assert_eq!(changes, ["breaks command a does not return `done` any more"]);
+    assert_eq!(
+        between_schemas(&tagged("done"), &old)[0],
+        "breaks command a result is text instead of `done`"
+    );
+}
+
+#[test]
+fn errors_keep_their_names_codes_and_fields() {
+    let module = |name: &str, code: u32, field: &str| {
+        let fields =
+            json!({ "type": "object", "properties": { field: true }, "required": [field] });
+        with(json!(true), json!({ "errors": [{ "name": name, "code": code, "fields": fields }] }))
+    };
+    for (new, expected) in [
+        (module("low", 1, "left"), ""),
+        (module("high", 2, "left"), "safe error high is new"),
+        (module("high", 1, "left"), "breaks error high has the code of `low`"),
+        (module("low", 2, "left"), "breaks error low has the code 2 instead of 1"),
+        (module("low", 1, "rest"), "breaks error low field `left` is gone"),
+    ] {
+        assert_eq!(between_schemas(&module("low", 1, "left"), &new).concat(), expected);
+    }
+}
