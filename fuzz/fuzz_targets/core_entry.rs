@@ -1,6 +1,3 @@
 #![no_main]
 
-#[path = "../bodies/entry.rs"]
-mod body;
-
-libfuzzer_sys::fuzz_target!(|input: &[u8]| body::entry(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_tests::fuzz::entry::entry(input));

@@ -1,6 +1,3 @@
 #![no_main]
 
-#[path = "../bodies/protocol.rs"]
-mod body;
-
-libfuzzer_sys::fuzz_target!(|input: &[u8]| body::version_1(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_tests::fuzz::protocol::version_1(input));

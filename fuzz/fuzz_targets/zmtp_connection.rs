@@ -1,6 +1,3 @@
 #![no_main]
 
-#[path = "../bodies/zmtp.rs"]
-mod body;
-
-libfuzzer_sys::fuzz_target!(|input: &[u8]| body::connection(input));
+libfuzzer_sys::fuzz_target!(|input: &[u8]| quorate_tests::fuzz::zmtp::connection(input));

@@ -1,15 +1,18 @@
-//! Clusters of real `quorate serve` processes, for tests, for `cargo xtask demo` and for
-//! measurements.
+//! Shared code of all tests, of `cargo xtask demo` and of the measurements.
 //!
-//! [`Cluster`] starts, stops and kills nodes on this computer, and reads their admin API. If a test
-//! panics, it prints the logs of the nodes and keeps their data. [`Servers`] have networks and files of
-//! their own.
+//! [`Cluster`] starts, stops and kills `quorate serve` processes on this machine, and reads their
+//! admin API. If a test panics, it prints the logs of the nodes and keeps their data. [`Servers`]
+//! have networks and files of their own.
 //!
-//! This crate does not link the code of the node.
+//! This library does not link the code of the node, so the tests of any crate can use it. Nodes in
+//! memory are in `tests/nodes/memory/`.
 
+pub mod authority;
 mod binary;
 mod cluster;
+pub mod declare;
 mod example;
+pub mod fuzz;
 mod http;
 pub mod kv;
 mod node;
@@ -18,12 +21,14 @@ mod servers;
 mod skip;
 mod sockets;
 mod status;
+pub mod tally;
 mod wait;
 
 pub use binary::{Profile, quorate_binary, released_binary};
 pub use cluster::{Cluster, Settings};
 pub use example::run_example;
 pub use node::{NEEDS_OPERATOR, Usage};
+pub use ports::free_ports;
 pub use servers::Servers;
 pub use skip::skipped;
 pub use status::{HashAt, Metrics, NodeStatus};

@@ -37,13 +37,32 @@ impl Ports {
     }
 
     fn try_take(first: u16) -> Option<Self> {
-        let bind = |port| TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).ok();
-        let reserved = bind(first)?;
-        (1..BLOCK).all(|n| bind(first + n).is_some()).then_some(Self { _reserved: reserved, first })
+        Some(Self { _reserved: reserve(first, BLOCK)?, first })
     }
 
     pub(crate) fn address(&self, n: u16) -> SocketAddr {
         assert!(n < Self::COUNT, "a block has {} ports", Self::COUNT);
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.first + 1 + n))
     }
+}
+
+/// Reserves 63 ports in a row for `quorate dev`, until this process ends. Returns the first one.
+///
+/// # Panics
+/// Panics if there are no such ports.
+#[must_use]
+pub fn free_ports() -> u16 {
+    const SIZE: u16 = 64;
+    let mut blocks = (1..=60).map(|n| FIRST - n * SIZE);
+    let block = blocks.find_map(|first| Some((first, reserve(first, SIZE)?)));
+    let (first, reserved) = block.expect("there is a free block of ports");
+    std::mem::forget(reserved);
+    first + 1
+}
+
+/// Listens on the first port of a block, if all its ports are free.
+fn reserve(first: u16, size: u16) -> Option<TcpListener> {
+    let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
+    let reserved = bind(first)?;
+    (1..size).all(|n| bind(first + n).is_some()).then_some(reserved)
 }

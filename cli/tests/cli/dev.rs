@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::ports::free_ports;
+use quorate_tests::free_ports;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -25,12 +25,11 @@ impl Drop for Dev {
 }
 
 fn start(nodes: u16) -> Dev {
-    start_with(Command::new(QUORATE), nodes, 20_000)
+    start_with(Command::new(QUORATE), nodes)
 }
 
-/// Tests that run at the same time need different values of `ports_from`.
-fn start_with(mut quorate: Command, nodes: u16, ports_from: u16) -> Dev {
-    let port = free_ports(ports_from, 3 * nodes);
+fn start_with(mut quorate: Command, nodes: u16) -> Dev {
+    let port = free_ports();
     let mut child = quorate
         .args(["dev", "--nodes", &nodes.to_string(), "--client-port", &port.to_string()])
         .stdout(Stdio::piped())
@@ -148,14 +147,14 @@ fn cluster_works_from_the_command_line() {
     assert_eq!(dev.stop("-TERM"), Some(0));
 }
 
-fn check_cleanup_after(signal: &str, ports_from: u16) {
+fn check_cleanup_after(signal: &str) {
     let folder = tempfile::tempdir().unwrap();
     let entries = || std::fs::read_dir(folder.path()).unwrap().count();
     // `nohup` may have started the tests, and a process inherits the signals that are ignored.
     let mut quorate = Command::new("env");
     quorate.args(["--default-signal=HUP,QUIT", QUORATE]);
     quorate.env("TMPDIR", folder.path()).current_dir(folder.path());
-    let dev = start_with(quorate, 1, ports_from);
+    let dev = start_with(quorate, 1);
     assert_eq!(entries(), 1);
     assert_eq!(dev.stop(signal), Some(0));
     assert_eq!(entries(), 0);
@@ -163,12 +162,12 @@ fn check_cleanup_after(signal: &str, ports_from: u16) {
 
 #[test]
 fn quit_signal_removes_the_temporary_folder() {
-    check_cleanup_after("-QUIT", 21_000);
+    check_cleanup_after("-QUIT");
 }
 
 #[test]
 fn closed_terminal_removes_the_temporary_folder() {
-    check_cleanup_after("-HUP", 22_000);
+    check_cleanup_after("-HUP");
 }
 
 #[test]

@@ -9,5 +9,4 @@ mod http;
 mod identity;
 mod messages;
 mod modules;
-mod ports;
 mod templates;

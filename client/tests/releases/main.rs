@@ -4,8 +4,10 @@
 #![allow(dead_code, reason = "compiling is the test")]
 
 #[macro_use]
-#[path = "../../../protocol/tests/releases/declare.rs"]
-mod declare;
+extern crate quorate_tests;
+
+use quorate_tests::declare;
+
 mod release_386b63d;
 mod release_ed451dc;
 

@@ -202,5 +202,4 @@ fn check_version(input: &mut RecordReader<'_>, what: &'static str) -> Result<(),
 }
 
 #[cfg(test)]
-#[path = "encoding_test.rs"]
-mod tests;
+mod encoding_test;

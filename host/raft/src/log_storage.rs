@@ -109,5 +109,4 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 }
 
 #[cfg(test)]
-#[path = "log_storage_test.rs"]
-mod tests;
+mod log_storage_test;

@@ -5,9 +5,9 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use quorate_storage::BoxFuture;
 
 use super::types::{Member, NodeId};
 
@@ -17,8 +17,6 @@ pub mod other_cluster;
 pub mod peer_client;
 pub mod peer_server;
 pub mod tcp;
-#[cfg(test)]
-mod test_authority;
 pub mod tls;
 mod unanswered;
 pub mod votes;

@@ -214,5 +214,4 @@ impl DiskFile for OpenFile {
 }
 
 #[cfg(test)]
-#[path = "file_disk_test.rs"]
-mod tests;
+mod file_disk_test;

@@ -4,6 +4,9 @@
 #![allow(dead_code, reason = "compiling is the test")]
 
 #[macro_use]
-mod declare;
+extern crate quorate_tests;
+
+use quorate_tests::declare;
+
 mod release_386b63d;
 mod release_ed451dc;

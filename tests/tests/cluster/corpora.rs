@@ -1,16 +1,9 @@
 //! Runs the code of the fuzz targets on the inputs in `fuzz/corpus`.
 
-#[path = "../../../fuzz/bodies/curve.rs"]
-mod curve;
-#[path = "../../../fuzz/bodies/entry.rs"]
-mod entry;
-#[path = "../../../fuzz/bodies/protocol.rs"]
-mod protocol;
-#[path = "../../../fuzz/bodies/zmtp.rs"]
-mod zmtp;
-
 use std::fs;
 use std::path::Path;
+
+use quorate_tests::fuzz::{curve, entry, protocol, zmtp};
 
 /// Runs `body` on each input of a corpus: one line of hexadecimal digits per input.
 fn replay(target: &str, body: impl Fn(&[u8])) {
@@ -20,9 +13,7 @@ fn replay(target: &str, body: impl Fn(&[u8])) {
     for line in corpus.lines() {
         // The last line before a panic is the input that failed.
         println!("{target}: {line}");
-        let digits = |at| u8::from_str_radix(&line[at..at + 2], 16).unwrap();
-        let input: Vec<u8> = (0..line.len()).step_by(2).map(digits).collect();
-        body(&input);
+        body(&hex::decode(line).unwrap());
     }
 }
 

@@ -4,14 +4,18 @@
 
 #[cfg(debug_assertions)]
 mod alerts;
+mod clients;
+mod command_line;
 mod console;
 mod corpora;
 mod documents;
 mod faults;
+mod graceful_stop;
 mod health;
 mod http;
 mod interop;
 mod languages;
+mod many_clients;
 mod members;
 mod network;
 mod production;
@@ -20,3 +24,4 @@ mod releases;
 mod scenarios;
 mod security;
 mod upgrades;
+mod work_queue;

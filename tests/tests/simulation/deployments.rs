@@ -17,9 +17,9 @@ use quorate_engine::{CodeCache, CodeKey};
 use quorate_node::modules::{
     ActivatedModule, ActivationOutcome, ActivationRequest, Error, Mode, ModuleManager, Quorum,
 };
+use quorate_tests::tally::{with_manifest, with_version};
 use serde_json::{Value, json};
 
-use crate::tally::{with_manifest, with_version};
 use crate::trace::{Party, Trace};
 
 /// The module of every simulation.

@@ -15,7 +15,7 @@ mod history;
 mod http;
 mod invariants;
 #[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../host/node/tests/nodes/memory/start.rs"]
+#[path = "../nodes/memory/start.rs"]
 mod memory_node;
 mod model;
 mod network;
@@ -23,9 +23,6 @@ mod process;
 mod randomness;
 mod run;
 mod server_requests;
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../../../host/node/tests/nodes/memory/tally.rs"]
-mod tally;
 mod trace;
 mod transport;
 mod workload;

@@ -2,14 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use proptest::{collection::vec, prelude::*, sample::Index};
+use quorate_tests::fuzz::zmtp::{PAYLOAD_BYTES_MAX, converse};
 use quorate_zmtp::codec::{Envelope, PeerType, Traffic};
 
 use crate::support::CLIENT_GREETING;
-
-#[path = "../../../fuzz/bodies/zmtp.rs"]
-mod conversation;
-
-use conversation::{PAYLOAD_BYTES_MAX, converse};
 
 fn split_at<'a>(bytes: &'a [u8], cuts: &[Index]) -> Vec<&'a [u8]> {
     let mut at = cuts.iter().map(|cut| cut.index(bytes.len() + 1)).collect::<Vec<_>>();

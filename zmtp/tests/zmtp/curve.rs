@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 use proptest::{collection::vec, prelude::*};
+use quorate_tests::fuzz::curve::{Changes, PAYLOAD, converse};
 use quorate_zmtp::{
     Config, ConnectionEvent, ConnectionRefusal, DisconnectReason, ProtocolError, RoutingId,
     ServerSecurity,
@@ -16,11 +17,6 @@ use crate::support::{
     CLIENT_GREETING, CLIENT_READY, DEALER_READY, Peer, SERVER_GREETING, SERVER_READY, TestServer,
     wait_for, within,
 };
-
-#[path = "../../../fuzz/bodies/curve.rs"]
-mod conversation;
-
-use conversation::{Changes, PAYLOAD, converse};
 
 /// Position of the client's short-term key in the bytes that the client sends. Much of what comes
 /// before it is padding, in which the server ignores changes.

@@ -258,5 +258,4 @@ fn explain(error: io::Error) -> io::Error {
 }
 
 #[cfg(test)]
-#[path = "tls_test.rs"]
-pub(super) mod tests;
+pub(super) mod tls_test;

@@ -172,5 +172,4 @@ impl Frame {
 }
 
 #[cfg(test)]
-#[path = "frame_test.rs"]
-mod tests;
+mod frame_test;

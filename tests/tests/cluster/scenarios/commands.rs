@@ -4,7 +4,7 @@ use quorate_client::protocol::limits::COMMAND_BYTES_MAX;
 use quorate_client::{CallError, CallRejection};
 use quorate_tests::{Cluster, kv};
 
-use crate::scenarios::support::{TestTransport, client};
+use crate::clients::{TestTransport, client};
 
 #[tokio::test]
 async fn submit_command_to_leader_and_receive_response() {

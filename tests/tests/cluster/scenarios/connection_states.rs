@@ -7,7 +7,7 @@ use quorate_client::{AppliedCommand, CallError, Client, ConnectionState};
 use quorate_tests::{Cluster, DEADLINE, wait_for};
 use tokio::task::JoinHandle;
 
-use crate::scenarios::support::{TestTransport, client};
+use crate::clients::{TestTransport, client};
 
 type Call = JoinHandle<Result<AppliedCommand, CallError>>;
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use quorate_client::{ClientEventKind as Kind, ClientEvents, ConnectionState as State};
 use quorate_tests::{Cluster, DEADLINE, kv, wait_for};
 
-use crate::scenarios::support::{TestTransport, client};
+use crate::clients::{TestTransport, client};
 
 /// Reads events until all expected ones have arrived.
 async fn wait_for_events(events: &mut ClientEvents, expected: &[(State, Kind)]) {

@@ -3,7 +3,7 @@
 use quorate_client::protocol::RequestId;
 use quorate_tests::{Cluster, kv, wait_for};
 
-use crate::scenarios::support::{TestTransport, client};
+use crate::clients::{TestTransport, client};
 
 #[tokio::test]
 async fn session_survives_leader_election() {

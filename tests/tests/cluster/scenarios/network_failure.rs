@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_client::ConnectionState;
 use quorate_tests::{Cluster, wait_for};
 
-use crate::scenarios::support::{TestTransport, client};
+use crate::clients::{TestTransport, client};
 
 #[tokio::test]
 async fn client_recovers_from_network_partition() {

@@ -6,8 +6,8 @@ use quorate_module_work_queue::{Answer, Command, Job, JobStatus, Query, Response
 use quorate_tests::wait_for;
 use tokio::sync::mpsc;
 
-use crate::scenarios::support::client;
-use crate::scenarios::work_queue::start;
+use crate::clients::client;
+use crate::work_queue::start;
 
 fn capability(request: &ServerRequest) -> Option<String> {
     let job = request.decode::<WorkQueue>().ok()?;

@@ -10,7 +10,7 @@ use quorate_client::protocol::{Capabilities, CreationKey, SessionId, SessionSecr
 use quorate_client::{ConnectionState, NodeConnection, Transport, ZmqTransport};
 use quorate_tests::{Cluster, wait_for};
 
-use crate::scenarios::support::{TestTransport, client, nonce};
+use crate::clients::{TestTransport, client, nonce};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 const SECOND_CHECK: Duration = Duration::from_millis(3500);

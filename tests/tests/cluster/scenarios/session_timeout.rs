@@ -7,7 +7,7 @@ use quorate_client::{ConnectError, SessionEndReason};
 use quorate_tests::{Cluster, kv, wait_for};
 use tokio::time::Instant;
 
-use crate::scenarios::support::client;
+use crate::clients::client;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -1,0 +1,213 @@
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use quorate_tests::authority::Authority;
+
+use super::*;
+
+/// Answers each frame with itself. Refuses the frame `no`.
+#[derive(Debug)]
+struct Echo;
+
+impl Service for Echo {
+    fn call(
+        self: Arc<Self>,
+        _: Caller,
+        frame: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, Refused>> {
+        let answer = match &frame[..] {
+            b"no" => Err(Refused { reason: "not today".to_owned() }),
+            _ => Ok(frame),
+        };
+        Box::pin(std::future::ready(answer))
+    }
+
+    fn stream(
+        self: Arc<Self>,
+        caller: Caller,
+        mut frames: BoxStream<'static, Bytes>,
+    ) -> BoxFuture<'static, Result<BoxStream<'static, Result<Bytes, Refused>>, Refused>> {
+        Box::pin(async move {
+            self.call(caller, frames.next().await.unwrap()).await?;
+            Ok(frames.map(Ok).boxed())
+        })
+    }
+}
+
+struct Server {
+    address: String,
+    stop: watch::Sender<bool>,
+    running: quorate_runtime::drive::TaskHandle,
+}
+
+impl Server {
+    fn start(address: &str) -> Self {
+        Self::start_with(address, None)
+    }
+
+    fn start_with(address: &str, tls: Option<watch::Receiver<Tls>>) -> Self {
+        let driver = Driver::node().unwrap();
+        let incoming = Incoming::bind(address.parse().unwrap()).unwrap();
+        let address = incoming.address().to_string();
+        let (stop, stopping) = watch::channel(false);
+        let running = driver.task(incoming.serve(Arc::new(Echo), tls, driver.clone(), stopping));
+        Self { address, stop, running }
+    }
+
+    async fn stop(self) {
+        self.stop.send_replace(true);
+        self.running.ended().await;
+    }
+}
+
+fn link(transport: &TcpTransport, server: &Server) -> Arc<dyn Link> {
+    let member = Member { raft: server.address.clone(), ..Member::default() };
+    transport.link(1, &member)
+}
+
+fn text(answer: &[u8]) -> &str {
+    std::str::from_utf8(answer).unwrap()
+}
+
+#[tokio::test]
+async fn connections_have_the_bytes_of_release_386b63d() {
+    let server = Server::start("127.0.0.1:0");
+    let exchanges: [(&[u8], &[u8]); 2] = [
+        // A sign of life, a call, and a call that is refused.
+        (
+            b"QRTPEER\x01\x01\0\0\0\0\x02\x01\0\0\0\0a\x02\0\0\0\0no",
+            b"\x01\0\0\0\0a\x09\0\0\0\x01not today",
+        ),
+        // A stream with one item.
+        (b"QRTPEER\x01\x02\x01\0\0\0\0a\x01\0\0\0\0b", b"\0\0\0\0\0\x01\0\0\0\0b"),
+    ];
+    for (sent, expected) in exchanges {
+        let mut socket = TcpStream::connect(&server.address).await.unwrap();
+        socket.write_all(sent).await.unwrap();
+        let mut answer = vec![0; expected.len()];
+        socket.read_exact(&mut answer).await.unwrap();
+        assert_eq!(answer, expected);
+    }
+}
+
+#[tokio::test]
+async fn calls_share_a_connection_and_outlive_a_restart_of_the_peer() {
+    let transport = TcpTransport::new(Driver::node().unwrap(), None);
+    let server = Server::start("127.0.0.1:0");
+    let link = link(&transport, &server);
+    for _ in 0..3 {
+        assert_eq!(text(&link.call(Lane::Control, "a".into()).await.unwrap()), "a");
+    }
+    let idle: Vec<usize> = transport.idle.lock().values().map(Vec::len).collect();
+    assert_eq!(idle, [1]);
+
+    let address = server.address.clone();
+    server.stop().await;
+    let _again = Server::start(&address);
+    assert_eq!(text(&link.call(Lane::Control, "b".into()).await.unwrap()), "b");
+}
+
+#[tokio::test]
+async fn refused_calls_and_streams_tell_the_reason() {
+    let transport = TcpTransport::new(Driver::node().unwrap(), None);
+    let server = Server::start("127.0.0.1:0");
+    let link = link(&transport, &server);
+    let error = link.call(Lane::Control, "no".into()).await.unwrap_err();
+    assert!(error.to_string().ends_with("not today"), "{error}");
+    let frames = stream::iter([Bytes::from("no")]).boxed();
+    let Err(error) = link.stream(frames).await else { panic!("accepted") };
+    assert!(error.to_string().ends_with("not today"), "{error}");
+}
+
+/// Returns the certificate of a node.
+fn certificate(authority: &Authority, node: NodeId) -> Option<watch::Receiver<Tls>> {
+    let issued = authority.issue(&["node", &tls::node_name(node)]);
+    Some(watch::channel(tls::tls_test::tls(authority, &issued)).1)
+}
+
+#[tokio::test]
+async fn streams_are_answered_in_order_and_end_with_their_input() {
+    let authority = Authority::new();
+    for [caller, node] in [[None, None], [2, 1].map(|node| certificate(&authority, node))] {
+        let transport = TcpTransport::new(Driver::node().unwrap(), caller);
+        let server = Server::start_with("127.0.0.1:0", node);
+        // The frames do not fit into the socket buffers, so both sides must send and receive at the
+        // same time.
+        let frames = (0..64_u8).map(|n| Bytes::from(vec![n; 1 << 20]));
+        let opening = stream::iter([Bytes::from("open")]);
+        let answers = link(&transport, &server).stream(opening.chain(stream::iter(frames)).boxed());
+        let answers: Vec<Bytes> = answers.await.unwrap().map(Result::unwrap).collect().await;
+        assert!(answers.iter().enumerate().all(|(n, answer)| usize::from(answer[0]) == n));
+        assert_eq!(answers.len(), 64);
+    }
+}
+
+#[tokio::test]
+async fn idle_stream_ends_with_its_peer() {
+    let transport = TcpTransport::new(Driver::node().unwrap(), None);
+    let server = Server::start("127.0.0.1:0");
+    let frames = stream::iter([Bytes::from("open")]).chain(stream::pending());
+    let mut answers = link(&transport, &server).stream(frames.boxed()).await.unwrap();
+    server.stop().await;
+    assert_eq!(answers.next().await, None);
+}
+
+#[tokio::test]
+async fn nodes_with_tls_refuse_others() {
+    let authority = Authority::new();
+    let server = Server::start_with("127.0.0.1:0", certificate(&authority, 1));
+    let call = async |tls, node| {
+        let transport = TcpTransport::new(Driver::node().unwrap(), tls);
+        let member = Member { raft: server.address.clone(), ..Member::default() };
+        transport.link(node, &member).call(Lane::Control, "a".into()).await
+    };
+    let own = certificate(&authority, 2);
+    assert!(call(own.clone(), 1).await.is_ok());
+    // A node that joins does not know who answers.
+    assert!(call(own.clone(), 0).await.is_ok());
+    assert!(call(own, 3).await.is_err());
+    assert!(call(None, 1).await.is_err());
+    assert!(call(certificate(&Authority::new(), 2), 1).await.is_err());
+    let operator = tls::tls_test::tls(&authority, &authority.issue(&["node-2.admin"]));
+    assert!(call(Some(watch::channel(operator).1), 1).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_work_shows_signs_of_life() {
+    let (mut near, mut far) = tokio::io::duplex(1 << 10);
+    let work = sleep(10 * SILENCE_MAX);
+    let working = async {
+        alive_until(&mut near, work).await.unwrap();
+        write_frame(&mut near, FrameKind::Data, b"done").await.unwrap();
+    };
+    let (answer, ()) = tokio::join!(receive(&mut far, SILENCE_MAX), working);
+    assert_eq!(answer.unwrap().unwrap().unwrap(), Bytes::from("done"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_connections_time_out() {
+    let (mut near, mut far) = tokio::io::duplex(1 << 10);
+    near.write_all(&[200, 0]).await.unwrap();
+    let error = receive(&mut far, SILENCE_MAX).await.unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+}
+
+#[tokio::test]
+async fn too_long_frames_are_refused() {
+    let header = [&u32::MAX.to_le_bytes()[..], &[0]].concat();
+    let error = receive(&mut &header[..], SILENCE_MAX).await.unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+}
+
+#[tokio::test(start_paused = true)]
+async fn accepting_is_retried_slowly_without_file_descriptors() {
+    let tries = AtomicUsize::new(0);
+    let accepting = async {
+        loop {
+            tries.fetch_add(1, Ordering::Relaxed);
+            accept(async { Err::<(), _>(io::Error::other("too many open files")) }).await;
+        }
+    };
+    assert!(timeout(Duration::from_secs(10), accepting).await.is_err());
+    let tries = tries.into_inner();
+    assert!((50..=101).contains(&tries), "{tries} tries in 10 s");
+}

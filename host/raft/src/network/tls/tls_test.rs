@@ -1,0 +1,71 @@
+use quorate_tests::authority::{Authority, Issued};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpListener;
+
+use super::*;
+
+pub(in super::super) fn tls(trusted: &Authority, own: &Issued) -> Tls {
+    let (authorities, certificates, key) = trusted.with(own);
+    Tls::new(authorities, certificates, key).unwrap()
+}
+
+/// Connects to node 1. Returns the error of the node, and that of the caller.
+async fn refusals(node: &Tls, caller: &Tls) -> (String, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (accepted, _) = listener.accept().await.unwrap();
+    let connecting = async {
+        let mut stream = caller.connect("node-1", socket).await?;
+        stream.read_u8().await
+    };
+    let (accepted, connected) = tokio::join!(node.accept(accepted), connecting);
+    (accepted.err().unwrap().to_string(), connected.unwrap_err().to_string())
+}
+
+#[tokio::test]
+async fn only_valid_certificates_of_the_authority_are_accepted() {
+    let (authority, foreign) = (Authority::new(), Authority::new());
+    let node = tls(&authority, &authority.issue(&["node", "node-1"]));
+    for (caller, expected) in [
+        (tls(&authority, &authority.issue_until(&["node", "node-2"], 2020)), "expired"),
+        (tls(&authority, &foreign.issue(&["node", "node-2"])), "certificate"),
+    ] {
+        let (accepting, connecting) = refusals(&node, &caller).await;
+        assert!(accepting.contains(expected), "{accepting}");
+        assert!(connecting.contains("alert"), "{connecting}");
+    }
+    // The caller trusts only another authority, or expects another node.
+    for caller in [
+        tls(&foreign, &authority.issue(&["node", "node-2"])),
+        tls(&authority, &authority.issue(&["node", "node-2"])),
+    ] {
+        let node = tls(&authority, &authority.issue(&["node", "node-3"]));
+        let (accepting, connecting) = refusals(&node, &caller).await;
+        assert!(accepting.contains("alert"), "{accepting}");
+        assert!(connecting.contains("invalid peer certificate"), "{connecting}");
+    }
+}
+
+#[test]
+fn own_certificate_is_checked() {
+    let authority = Authority::new();
+    let own = tls(&authority, &authority.issue_until(&["node", "node-7"], 2033));
+    assert_eq!(named_node(&own.names()), Some(7));
+    // 2033-01-01.
+    assert_eq!(own.ends_at(), Some(1_988_150_400));
+    let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+    assert_eq!(own.check(at(1_988_150_000)), Ok(()));
+    assert!(own.check(at(1_988_151_000)).is_err());
+    let foreign = tls(&Authority::new(), &authority.issue(&["node"]));
+    assert!(foreign.check(at(1_988_150_000)).is_err());
+    assert_eq!(named_node(&["node".to_owned(), "node-2.admin".to_owned()]), None);
+}
+
+#[test]
+fn host_of_a_node_gives_no_other_rights() {
+    assert_eq!(node_names(2, "DB.example"), ["node", "db.example", "node-2"]);
+    assert_eq!(node_names(2, "[::1]"), ["node", "::1", "node-2"]);
+    for host in ["Node-3", "node", "alice.admin", "bob.viewer", "*.example"] {
+        assert_eq!(node_names(2, host), ["node", "node-2"], "{host}");
+    }
+}

@@ -1,0 +1,6 @@
+//! Checks of the decoders. The targets in `fuzz/`, their corpora and property tests run them.
+
+pub mod curve;
+pub mod entry;
+pub mod protocol;
+pub mod zmtp;

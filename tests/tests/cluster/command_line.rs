@@ -1,0 +1,72 @@
+//! Commands of the CLI that need a cluster.
+
+mod module_commands;
+mod module_deploy;
+mod session_commands;
+mod snapshot_save;
+mod work_command;
+
+use std::process::{Command, Output};
+
+use quorate_tests::Cluster;
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// Time limit of a command, long enough for a busy computer.
+const TIMEOUT: [&str; 2] = ["--timeout", "60s"];
+
+pub(crate) fn command(cluster: &Cluster, arguments: &[&str]) -> Command {
+    cluster.quorate_command(&[&TIMEOUT, arguments].concat())
+}
+
+pub(crate) fn run(cluster: &Cluster, arguments: &[&str]) -> Output {
+    command(cluster, arguments).output().unwrap()
+}
+
+/// Returns the output of a command, which must have succeeded.
+#[track_caller]
+pub(crate) fn stdout(output: &Output) -> String {
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{}: {errors}", output.status);
+    String::from_utf8(output.stdout.clone()).unwrap()
+}
+
+/// Runs a command that must succeed, and returns its output.
+#[track_caller]
+pub(crate) fn json(cluster: &Cluster, arguments: &[&str]) -> Value {
+    let output = run(cluster, &[arguments, &["-o", "json"]].concat());
+    serde_json::from_str(&stdout(&output)).unwrap()
+}
+
+/// Checks the exit code and the slug of a failed command. Returns its error output.
+#[track_caller]
+pub(crate) fn assert_fails(output: &Output, code: i32, slug: &str) -> String {
+    let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{errors}");
+    assert!(errors.starts_with(&format!("error[{slug}]: ")), "{errors}");
+    errors
+}
+
+/// Returns the examples in the help of a command.
+pub(crate) fn examples(cluster: &Cluster, verb: &[&str]) -> Vec<String> {
+    let help = stdout(&run(cluster, &[verb, &["--help"]].concat()));
+    let (_, examples) = help.split_once("\nExamples:\n").unwrap();
+    let lines = examples.lines().map(str::trim);
+    lines.filter(|line| !line.is_empty()).map(str::to_owned).collect()
+}
+
+/// Runs a line of shell commands, which must succeed.
+#[track_caller]
+pub(crate) fn shell(cluster: &Cluster, folder: &TempDir, line: &str) {
+    let path = std::env::var("PATH").unwrap_or_default();
+    let line = line.replace("quorate ", &format!("quorate {} ", TIMEOUT.join(" ")));
+    let output = Command::new("sh")
+        .args(["-e", "-c", &line])
+        .current_dir(folder)
+        .env("PATH", format!("{}:{path}", cluster.folder().display()))
+        .env("QUORATE_ENDPOINTS", cluster.endpoints().join(","))
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{line}: {}: {errors}", output.status);
+}

@@ -1,0 +1,149 @@
+//! `quorate module` and other commands, as their help shows them.
+
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::process::Stdio;
+
+use quorate_tests::tally::Tally;
+use rustix::fs::{Mode, OFlags};
+use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+use rustix::termios::{Winsize, tcsetwinsize};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::clients::client;
+use crate::command_line::module_deploy::{Files, tally_cluster};
+use crate::command_line::{examples, json, run, shell};
+
+/// Versions and hash in the examples.
+const EXAMPLE_VERSIONS: [&str; 2] = ["0.1.0", "0.2.0"];
+const EXAMPLE_HASH: &str = "3f2a09c1";
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn examples_in_the_help_of_module_commands_work() {
+    let files = Files::new();
+    let cluster = tally_cluster(&files).await;
+    let folder = TempDir::new().unwrap();
+    let target = folder.path().join("target");
+    fs::create_dir(&target).unwrap();
+    let second = Tally::second().wasm();
+    fs::write(target.join("kv.wasm"), &second).unwrap();
+    let other = Tally { name: "other", ..Tally::new(9, 1) };
+    fs::write(target.join("other.wasm"), other.wasm()).unwrap();
+    fs::write(folder.path().join("prices.json"), "{}").unwrap();
+    let hash = quorate_core::stored_modules::hash_of(&second).to_string();
+    let mut ran = 0;
+    let mut try_examples = |verb: &[&str], is_wanted: fn(&str) -> bool| {
+        for example in examples(&cluster, verb) {
+            if !is_wanted(&example) {
+                continue;
+            }
+            let example = example
+                .replace(EXAMPLE_VERSIONS[0], "1.0.0")
+                .replace(EXAMPLE_VERSIONS[1], "2.0.0")
+                .replace(EXAMPLE_HASH, &hash[..8])
+                .replace("quorate snapshot", "rm -f today.snapshot; quorate snapshot")
+                // This command runs until it is interrupted.
+                .replace(
+                    "quorate module logs --follow",
+                    "timeout --preserve-status -s INT 10 quorate module logs --follow",
+                );
+            shell(&cluster, &folder, &example);
+            ran += 1;
+        }
+    };
+    let all = |_: &str| true;
+    try_examples(&["module", "deploy"], |example| !example.contains("reinstall"));
+    for verb in ["list", "show", "logs", "rollback"] {
+        try_examples(&["module", verb], all);
+    }
+    try_examples(&["module", "deploy"], |example| example.contains("reinstall"));
+    try_examples(&["limits", "show"], all);
+    try_examples(&["limits", "set"], all);
+    try_examples(&["snapshot", "save"], all);
+    assert_eq!(ran, 20);
+    let list = json(&cluster, &["module", "list"]);
+    let versions: Vec<&str> = list["history"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|activation| activation["version"].as_str().unwrap())
+        .collect();
+    assert_eq!(versions, ["1.0.0", "2.0.0", "1.0.0", "9.0.0"]);
+}
+
+/// Returns the lines of `quorate module logs`.
+fn log_lines(cluster: &quorate_tests::Cluster, arguments: &[&str]) -> Vec<Value> {
+    let output = run(cluster, &[&["module", "logs", "-o", "json"], arguments].concat());
+    assert!(output.status.success(), "{output:?}");
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let lines = printed.lines();
+    lines.map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn log_lines_are_selected_by_node_and_age() {
+    let files = Files::new();
+    let cluster = tally_cluster(&files).await;
+    let client = client(cluster.endpoints()).connect().await.unwrap();
+    client.call_bytes(b"a".to_vec()).await.unwrap();
+    let two = files.write("two.wasm", &Tally::second().wasm());
+    json(&cluster, &["module", "deploy", &two]);
+    let all = log_lines(&cluster, &[]);
+    let nodes: Vec<&str> = all.iter().map(|line| line["node"].as_str().unwrap()).collect();
+    for node in ["1", "2", "3"] {
+        assert!(nodes.contains(&node), "{nodes:?}");
+    }
+    let of_two = log_lines(&cluster, &["--node", "2"]);
+    assert!(!of_two.is_empty() && of_two.iter().all(|line| line["node"] == json!("2")));
+    // The lines are older than a millisecond, and younger than an hour.
+    assert_eq!(log_lines(&cluster, &["--since", "1h"]).len(), all.len());
+    assert_eq!(log_lines(&cluster, &["--since", "1ms"]), Vec::<Value>::new());
+    let unknown = run(&cluster, &["module", "logs", "--node", "9"]);
+    assert_eq!(unknown.status.code(), Some(2));
+    client.close().await.unwrap();
+}
+
+/// Opens a pseudo-terminal. Returns the end for programs and the end for reading their output.
+fn terminal() -> (File, File) {
+    let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+    grantpt(&master).unwrap();
+    unlockpt(&master).unwrap();
+    let name = ptsname(&master, Vec::new()).unwrap();
+    let flags = OFlags::RDWR | OFlags::NOCTTY;
+    let slave = rustix::fs::open(name, flags, Mode::empty()).unwrap();
+    let size = Winsize { ws_row: 24, ws_col: 100, ws_xpixel: 0, ws_ypixel: 0 };
+    tcsetwinsize(&slave, size).unwrap();
+    (slave.into(), master.into())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn progress_of_a_deployment_is_shown_only_on_a_terminal() {
+    let files = Files::new();
+    let cluster = tally_cluster(&files).await;
+    let (written, mut read) = terminal();
+    let reading = std::thread::spawn(move || {
+        let mut shown = Vec::new();
+        // Reading ends with an error once all programs have closed the terminal.
+        let _ = read.read_to_end(&mut shown);
+        String::from_utf8_lossy(&shown).into_owned()
+    });
+    let two = files.write("two.wasm", &Tally::second().wasm());
+    let mut deploy = cluster.quorate_command(&["module", "deploy", &two]);
+    let deployed =
+        deploy.env("TERM", "xterm").stdin(Stdio::null()).stderr(written).output().unwrap();
+    // The command also keeps the terminal open.
+    drop(deploy);
+    assert!(deployed.status.success(), "{deployed:?}");
+    let shown = reading.join().unwrap();
+    assert!(shown.contains("waiting for the nodes to compile it"), "{shown:?}");
+    let printed = String::from_utf8(deployed.stdout).unwrap();
+    assert!(!printed.contains("waiting"), "{printed}");
+    let three = files.write("three.wasm", &Tally::new(3, 2).wasm());
+    let silent = run(&cluster, &["module", "deploy", &three]);
+    assert!(silent.status.success(), "{silent:?}");
+    assert_eq!(String::from_utf8_lossy(&silent.stderr), "");
+}

@@ -1,0 +1,327 @@
+//! Modules that are deployed and rolled back from the command line.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+
+use futures::future::join_all;
+use quorate_client::Client;
+use quorate_tests::tally::{PANICS, Tally, counted};
+use quorate_tests::{Cluster, Settings, wait_for};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::sync::watch;
+
+use crate::clients::client;
+use crate::command_line::{assert_fails, json, run};
+
+const SESSIONS: usize = 16;
+
+/// The process `quorate module logs --follow`.
+struct LogFollower {
+    child: Child,
+    /// File with the output.
+    output: PathBuf,
+}
+
+impl LogFollower {
+    fn start(cluster: &Cluster, files: &Files) -> Self {
+        let output = PathBuf::from(files.write("followed.txt", b""));
+        let mut command = cluster.quorate_command(&["module", "logs", "--follow"]);
+        let file = File::create(&output).unwrap();
+        let child = command.stdin(Stdio::null()).stdout(file).spawn().unwrap();
+        Self { child, output }
+    }
+
+    /// Waits for a line with `text` from each of the three nodes.
+    async fn wait_for_line(&self, text: &str) {
+        let has_line = |node: u64| {
+            let of_node = format!(" node {node} ");
+            let printed = fs::read_to_string(&self.output).unwrap();
+            let mut lines = printed.lines();
+            lines.any(|line| line.contains(&of_node) && line.contains(text))
+        };
+        let all = async || (1..=3).all(has_line).then_some(());
+        wait_for("the lines of all nodes are printed", all).await.unwrap();
+    }
+
+    /// Stops the process with Ctrl+C.
+    fn stop(&mut self) {
+        let process = Pid::from_child(&self.child);
+        kill_process(process, Signal::INT).unwrap();
+        assert_eq!(self.child.wait().unwrap().code(), Some(0));
+    }
+}
+
+impl Drop for LogFollower {
+    fn drop(&mut self) {
+        // The process still runs if the test failed.
+        let _ = self.child.kill();
+    }
+}
+
+/// A temporary folder for modules and other files.
+pub(crate) struct Files(TempDir);
+
+impl Files {
+    pub(crate) fn new() -> Self {
+        Self(TempDir::new().unwrap())
+    }
+
+    /// Writes a file, and returns its path.
+    pub(crate) fn write(&self, name: &str, contents: &[u8]) -> String {
+        let path: PathBuf = self.0.path().join(name);
+        fs::write(&path, contents).unwrap();
+        path.into_os_string().into_string().unwrap()
+    }
+}
+
+/// Starts a cluster with version 1 of the module tally.
+pub(crate) async fn tally_cluster(files: &Files) -> Cluster {
+    let settings = Settings {
+        module: files.write("one.wasm", &Tally::new(1, 1).wasm()),
+        ..Settings::default()
+    };
+    Cluster::start_with(settings).await.unwrap()
+}
+
+fn index(outcome: &Value) -> u64 {
+    outcome["index"].as_str().unwrap().parse().unwrap()
+}
+
+/// Log index, module version and count of a response.
+type Answer = (u64, u8, u64);
+
+/// Counts a name of its own until `stop`.
+async fn count(client: Client, number: usize, mut stop: watch::Receiver<bool>) -> Vec<Answer> {
+    let mut answers = Vec::new();
+    let name = format!("session-{number}").into_bytes();
+    while !*stop.borrow_and_update() {
+        let applied = client.call_bytes(name.clone()).await.unwrap();
+        let (version, count) = applied.response.split_first().unwrap();
+        let count = u64::from_le_bytes(count.try_into().unwrap());
+        answers.push((applied.commit_index.get(), *version, count));
+    }
+    client.close().await.unwrap();
+    answers
+}
+
+/// Each command must take effect once. The version that was active at its log index must answer it.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback() {
+    let files = Files::new();
+    let mut cluster = tally_cluster(&files).await;
+    let connecting = (0..SESSIONS).map(|_| client(cluster.endpoints()).connect());
+    let clients = join_all(connecting).await;
+    let (stop, stopped) = watch::channel(false);
+    let counting = (0..)
+        .zip(clients)
+        .map(|(number, client)| tokio::spawn(count(client.unwrap(), number, stopped.clone())));
+    let counting: Vec<_> = counting.collect();
+    let cluster_ref = &cluster;
+    let under_load = async |arguments: &[&str]| {
+        let before = cluster_ref.hashes().await.unwrap()[0].1.index;
+        wait_for("commands are applied", async || {
+            let now = cluster_ref.hashes().await.ok()?[0].1.index;
+            (now > before + 20).then_some(())
+        })
+        .await
+        .unwrap();
+        tokio::task::block_in_place(|| json(cluster_ref, arguments))
+    };
+    let second = files.write("two.wasm", &Tally::second().wasm());
+    let report = under_load(&["module", "deploy", &second, "--dry-run"]).await;
+    assert_eq!(report["transition"], json!("migrate"));
+    assert_eq!(report["migration"]["outcome"], json!("success"));
+    assert_eq!(report["migration"]["keys-before"], json!(SESSIONS.to_string()));
+    assert_eq!(report["replay"].get("diverged-at"), Some(&Value::Null));
+    let deployed = under_load(&["module", "deploy", &second]).await;
+    assert_eq!(deployed["outcome"], json!("activated"));
+    assert_eq!(deployed["nodes"].as_array().unwrap().len(), 3);
+    let rolled_back = under_load(&["module", "rollback"]).await;
+    assert_eq!(rolled_back["version"], json!("1.0.0"));
+    let again = under_load(&["module", "rollback", "2.0.0"]).await;
+    assert_eq!(again["hash"], deployed["hash"]);
+    under_load(&["module", "list"]).await;
+    stop.send_replace(true);
+
+    let (up, down, up_again) = (index(&deployed), index(&rolled_back), index(&again));
+    assert!(up < down && down < up_again);
+    let mut versions = [0; 3];
+    for answers in join_all(counting).await {
+        let answers = answers.unwrap();
+        for (position, (index, version, count)) in (1..).zip(answers) {
+            assert_eq!(count, position, "each command counts once");
+            let expected = if (up..down).contains(&index) || index >= up_again { 2 } else { 1 };
+            assert_eq!(version, expected, "at {index}, of {up}, {down}, {up_again}");
+            versions[usize::from(version)] += 1;
+        }
+    }
+    assert!(versions[1] > 0 && versions[2] > 0, "{versions:?}");
+    cluster.equal_hash().await.unwrap();
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let metrics = cluster.get(leader, "/metrics").await.unwrap().1;
+    let counted = r#"quorate_module_activations_total{outcome="activated"}"#;
+    assert!(metrics.contains(counted), "{metrics}");
+    let calls = sum(&metrics, "quorate_module_calls_total");
+    assert!(calls >= f64::from(versions[1] + versions[2]), "{metrics}");
+    assert!(sum(&metrics, "quorate_module_fuel_consumed_total") > calls);
+    assert!(sum(&metrics, "quorate_module_apply_duration_seconds_count") > 0.0);
+    assert!(sum(&metrics, "quorate_module_activation_duration_seconds_count") >= 3.0);
+    assert_eq!(sum(&metrics, "quorate_module_info"), 1.0, "{metrics}");
+    let hash = format!("hash={}", again["hash"]);
+    // Nodes update this metric only from time to time.
+    wait_for("the metrics name the module", async || {
+        let metrics = cluster.get(leader, "/metrics").await.ok()?.1;
+        metrics.contains(&hash).then_some(())
+    })
+    .await
+    .unwrap();
+}
+
+/// Adds up all samples of a metric.
+fn sum(metrics: &str, name: &str) -> f64 {
+    let samples = metrics.lines().filter(|line| {
+        let labels = line.strip_prefix(name);
+        labels.is_some_and(|labels| labels.starts_with(['{', ' ']))
+    });
+    samples.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn panic_of_a_migration_is_reported_with_file_and_line() {
+    let files = Files::new();
+    let cluster = tally_cluster(&files).await;
+    let client = client(cluster.endpoints()).connect().await.unwrap();
+    client.call_bytes(b"a".to_vec()).await.unwrap();
+    let failing = Tally { migrate: PANICS, ..Tally::second() };
+    let failing = files.write("failing.wasm", &failing.wasm());
+    let mut follower = LogFollower::start(&cluster, &files);
+    let panic = "panicked at src/tally.rs:17: it does not fit";
+    let planned = run(&cluster, &["module", "deploy", &failing, "--dry-run"]);
+    let errors = assert_fails(&planned, 6, "module-migration-failed");
+    assert!(errors.contains(panic), "{errors}");
+    let deployed = run(&cluster, &["module", "deploy", &failing]);
+    let errors = assert_fails(&deployed, 1, "module-migration-failed");
+    assert!(errors.contains(panic), "{errors}");
+    cluster.equal_hash().await.unwrap();
+    let list = json(&cluster, &["module", "list"]);
+    assert_eq!(list["refused"].as_array().unwrap().len(), 1, "{list}");
+    let hash = list["refused"][0]["hash"].as_str().unwrap();
+    let shown = run(&cluster, &["module", "show", &hash[..8]]);
+    let shown = String::from_utf8(shown.stdout).unwrap();
+    assert!(shown.contains(panic), "{shown}");
+    let logs = run(&cluster, &["module", "logs", "--module", &hash[..8]]);
+    let logs = String::from_utf8(logs.stdout).unwrap();
+    for node in 1..=3 {
+        let mut lines = logs.lines();
+        let of_node = format!(" node {node} ");
+        assert!(lines.any(|line| line.contains(&of_node) && line.contains(panic)), "{logs}");
+    }
+    assert!(logs.contains("info: moving"), "{logs}");
+    let trapped = "trapped in quorate_migrate: panicked (entry ";
+    assert!(logs.contains(trapped), "{logs}");
+    // The trace has the names of functions.
+    assert!(logs.contains("\n    migrate\n"), "{logs}");
+    follower.wait_for_line(panic).await;
+    follower.stop();
+    let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
+    assert_eq!(applied.response[0], 1);
+    client.close().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn refused_deployment_tells_the_reason() {
+    let files = Files::new();
+    let mut cluster = tally_cluster(&files).await;
+    let client = client(cluster.endpoints()).connect().await.unwrap();
+    client.call_bytes(b"a".to_vec()).await.unwrap();
+    let text = files.write("text.wasm", b"(module)");
+    let refused = run(&cluster, &["module", "deploy", &text]);
+    assert_fails(&refused, 6, "module-rejected");
+    let absent = run(&cluster, &["module", "deploy", "/nowhere/module.wasm"]);
+    assert_fails(&absent, 2, "invalid-input");
+    let one = files.write("one.wasm", &Tally::new(1, 1).wasm());
+    let already = json(&cluster, &["module", "deploy", &one]);
+    assert_eq!(already["outcome"], json!("already-active"));
+    let other = Tally { name: "other", ..Tally::new(9, 1) };
+    let other = files.write("other.wasm", &other.wasm());
+    let refused = run(&cluster, &["module", "deploy", &other]);
+    let errors = assert_fails(&refused, 1, "module-name");
+    assert!(errors.contains("--mode reinstall"), "{errors}");
+    let unasked = run(&cluster, &["module", "deploy", &other, "--mode", "reinstall"]);
+    assert_fails(&unasked, 2, "invalid-input");
+    let nothing_before = run(&cluster, &["module", "rollback"]);
+    assert_fails(&nothing_before, 1, "module-unknown");
+    // The module does not fit the mode.
+    let second = files.write("second.wasm", &Tally::second().wasm());
+    let install = ["module", "deploy", &second, "--mode", "install"];
+    assert_fails(&run(&cluster, &install), 1, "module-not-empty");
+    let upgrade = ["module", "deploy", &other, "--mode", "upgrade"];
+    assert_fails(&run(&cluster, &upgrade), 1, "module-name");
+    let skipping = Tally { migrates_from: vec![3], ..Tally::new(4, 4) };
+    let skipping = files.write("skipping.wasm", &skipping.wasm());
+    let planned = ["module", "deploy", &skipping, "--dry-run"];
+    assert_fails(&run(&cluster, &planned), 6, "module-state-version");
+    // One node does not run.
+    let follower = cluster.follower().await.unwrap();
+    cluster.kill_node(follower).unwrap();
+    let two = files.write("two.wasm", &Tally::second().wasm());
+    let refused = run(&cluster, &["module", "deploy", &two, "--wait", "2s"]);
+    let errors = assert_fails(&refused, 1, "module-not-ready");
+    assert!(errors.contains(&format!("node {follower} does not answer")), "{errors}");
+    let forced = ["module", "deploy", &two, "--wait", "2s", "--force", "--timeout", "2s"];
+    let forced = cluster.quorate_command(&forced).output().unwrap();
+    assert!(forced.status.success(), "{forced:?}");
+    let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
+    assert_eq!(applied.response[0], 2);
+    cluster.restart_node(follower).unwrap();
+    cluster.wait_until_ready(follower).await.unwrap();
+    cluster.equal_hash().await.unwrap();
+    let reinstalled = json(&cluster, &["module", "deploy", &other, "--mode", "reinstall", "--yes"]);
+    assert_eq!(reinstalled["name"], json!("other"));
+    let applied = client.call_bytes(b"a".to_vec()).await.unwrap();
+    assert_eq!(applied.response, counted(9, 1), "the old data was deleted");
+    client.close().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn migration_and_its_dry_run_get_the_argument() {
+    let files = Files::new();
+    let cluster = tally_cluster(&files).await;
+    // The migration traps unless its argument begins with `x`.
+    let picky = Tally {
+        migrate: "(if (i32.ne (i32.load8_u (i32.const 65606)) (i32.const 0x78)) \
+                  (then (unreachable)))",
+        ..Tally::second()
+    };
+    let picky = files.write("picky.wasm", &picky.wasm());
+    let argument = format!("@{}", files.write("argument", b"x"));
+    let failed = run(&cluster, &["module", "deploy", &picky, "--dry-run"]);
+    assert_fails(&failed, 6, "module-migration-failed");
+    let failed = run(&cluster, &["module", "deploy", &picky, "--argument", "y", "--dry-run"]);
+    assert_fails(&failed, 6, "module-migration-failed");
+    let planned = json(&cluster, &["module", "deploy", &picky, "--argument", "x", "--dry-run"]);
+    assert_eq!(planned["migration"]["outcome"], json!("success"));
+    let longest = format!("@{}", files.write("longest", &[0x78; 64 << 10]));
+    let planned =
+        json(&cluster, &["module", "deploy", &picky, "--argument", &longest, "--dry-run"]);
+    assert_eq!(planned["migration"]["outcome"], json!("success"));
+    let failed = run(&cluster, &["module", "deploy", &picky]);
+    assert_fails(&failed, 1, "module-migration-failed");
+    let deployed = json(&cluster, &["module", "deploy", &picky, "--argument", &argument]);
+    assert_eq!(deployed["outcome"], json!("activated"));
+    let rolled_back = json(&cluster, &["module", "rollback", "--argument", "z"]);
+    assert_eq!(rolled_back["version"], json!("1.0.0"));
+    let long = files.write("long", &[0x78; (64 << 10) + 1]);
+    let long = format!("@{long}");
+    let long = ["module", "deploy", &picky, "--argument", &long];
+    assert_fails(&run(&cluster, &long), 2, "invalid-input");
+    let absent = ["module", "deploy", &picky, "--argument", "@/nowhere/x"];
+    assert_fails(&run(&cluster, &absent), 2, "invalid-input");
+}

@@ -1,0 +1,73 @@
+//! `quorate snapshot save`, and a module that is tried with the snapshot.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+
+use quorate_tests::tally::{Tally, counted};
+use serde_json::json;
+
+use crate::clients::client;
+use crate::command_line::module_deploy::{Files, tally_cluster};
+use crate::command_line::{assert_fails, json, run};
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn module_can_be_tried_with_a_snapshot_of_a_cluster() {
+    let files = Files::new();
+    let cluster = tally_cluster(&files).await;
+    let client = client(cluster.endpoints()).connect().await.unwrap();
+    for name in ["a", "a", "b"] {
+        client.call_bytes(name.as_bytes().to_vec()).await.unwrap();
+    }
+    let file = files.write("old.snapshot", b"something else");
+    let unconfirmed = run(&cluster, &["snapshot", "save", &file]);
+    assert_fails(&unconfirmed, 2, "invalid-input");
+    let saved = json(&cluster, &["snapshot", "save", &file, "--yes"]);
+    let applied = cluster.equal_hash().await.unwrap();
+    let index: u64 = saved["index"].as_str().unwrap().parse().unwrap();
+    assert!(index <= applied.index && index > 0, "{saved}");
+    let length = fs::metadata(&file).unwrap().len();
+    assert_eq!(saved["bytes"], json!(length));
+    // No temporary file remains, whether the command succeeds or fails.
+    let folder = files.write("folder", b"");
+    fs::remove_file(&folder).unwrap();
+    fs::create_dir(&folder).unwrap();
+    let refused = run(&cluster, &["snapshot", "save", &folder, "--yes"]);
+    assert_fails(&refused, 2, "invalid-input");
+    let inside = format!("{folder}/again.snapshot");
+    let again = json(&cluster, &["snapshot", "save", &inside]);
+    assert_eq!(again["bytes"], json!(fs::metadata(&inside).unwrap().len()));
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+    // The snapshot contains data of sessions, so only its owner may read it.
+    let mode = fs::metadata(&inside).unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o600);
+
+    // Version 2 continues with the counts of the cluster.
+    let script = format!(
+        "{}\n{}\n",
+        json!({ "session": { "name": "s" } }),
+        json!({ "command": {
+            "by": "s",
+            "payload": { "hex": "61" },
+            "expect": { "hex": hex::encode(counted(2, 3)) },
+        } })
+    );
+    let script = files.write("script.jsonl", script.as_bytes());
+    let second = files.write("two.wasm", &Tally::second().wasm());
+    let try_module = ["module", "run", &second, "--script", &script, "--snapshot", &file];
+    let tried = run(&cluster, &try_module);
+    let errors = String::from_utf8_lossy(&tried.stderr);
+    assert!(tried.status.success(), "{errors}");
+
+    let mut bytes = fs::read(&file).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(&file, bytes).unwrap();
+    let refused = run(&cluster, &try_module);
+    assert!(!refused.status.success());
+
+    // The trial did not change the cluster.
+    let answer = client.call_bytes(b"a".to_vec()).await.unwrap();
+    assert_eq!(answer.response, counted(1, 3));
+    client.close().await.unwrap();
+}

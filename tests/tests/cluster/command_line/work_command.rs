@@ -1,0 +1,339 @@
+//! Workers that run `quorate work`.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::{Child, ExitStatus, Stdio};
+
+use quorate_client::Client;
+use quorate_tests::{Cluster, wait_for};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::clients::client;
+use crate::work_queue::{call, job, start, submit, totals};
+
+const CAPABILITY: [&str; 2] = ["--capability", "data-processor=v1.0"];
+
+/// The process of a worker. Dropping it kills the process.
+struct Worker(Child);
+
+impl Worker {
+    /// Starts a worker with its output in `folder/NAME.out` and `folder/NAME.err`.
+    fn start(cluster: &Cluster, folder: &Path, name: &str, arguments: &[&str]) -> Self {
+        let arguments = [&["work"], &CAPABILITY[..], arguments].concat();
+        let output = |end| File::create(folder.join(format!("{name}.{end}"))).unwrap();
+        let child = cluster
+            .quorate_command(&arguments)
+            .current_dir(folder)
+            .stdin(Stdio::null())
+            .stdout(output("out"))
+            .stderr(output("err"))
+            .spawn()
+            .unwrap();
+        Self(child)
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.0), signal).unwrap();
+    }
+
+    async fn ended(&mut self) -> ExitStatus {
+        wait_for("the worker ends", async || self.0.try_wait().unwrap()).await.unwrap()
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        // The process has ended, unless the test failed.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+async fn wait_until_done(submitter: &Client, jobs: u64) {
+    wait_for("all jobs are done", async || {
+        (totals(submitter).await["finished"] == jobs).then_some(())
+    })
+    .await
+    .unwrap();
+}
+
+async fn wait_for_files(folder: &Path, count: usize) -> Vec<String> {
+    wait_for("the commands start", async || {
+        let names = fs::read_dir(folder).unwrap();
+        let names: Vec<String> =
+            names.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        (names.len() >= count).then_some(names)
+    })
+    .await
+    .unwrap()
+}
+
+/// Returns the JSON lines that a worker printed.
+fn printed(folder: &Path, name: &str) -> Vec<Value> {
+    let text = fs::read_to_string(folder.join(format!("{name}.out"))).unwrap();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// A command that creates a file in `started`, waits for the file `go`, and returns its input in
+/// capitals. It also ends when the test deletes its folder.
+const GATED: &str = "touch started/$QUORATE_JOB.$QUORATE_ATTEMPT; \
+                     while [ -d started ] && [ ! -e go ]; do sleep 0.05; done; tr a-z A-Z";
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
+    const JOBS: u64 = 30;
+    let mut cluster = start().await;
+    let folder = TempDir::new().unwrap();
+    let started = folder.path().join("started");
+    fs::create_dir(&started).unwrap();
+    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let worker = |n: usize, session_timeout| {
+        let options = ["--exec", GATED, "--jobs", "2", "-o", "json"];
+        let options = [&options[..], &["--session-timeout", session_timeout]].concat();
+        Worker::start(&cluster, folder.path(), &format!("worker-{n}"), &options)
+    };
+    let mut workers = [worker(0, "3s"), worker(1, "10m"), worker(2, "10m")];
+    for n in 1..=JOBS {
+        submit(&submitter, &format!("payload {n}"), 600).await;
+    }
+
+    // All workers are busy.
+    wait_for_files(&started, 6).await;
+    workers[0].signal(Signal::KILL);
+    workers[0].ended().await;
+    let leader = cluster.wait_for_leader().await.unwrap();
+    cluster.kill_node(leader).unwrap();
+    cluster.wait_for_new_leader(leader).await.unwrap();
+    cluster.restart_node(leader).unwrap();
+    File::create(folder.path().join("go")).unwrap();
+    wait_until_done(&submitter, JOBS).await;
+
+    let mut repeated = 0;
+    for n in 1..=JOBS {
+        let job = job(&submitter, n).await;
+        assert_eq!(job["result"], format!("PAYLOAD {n}"));
+        repeated += u64::from(job["attempt"] != 1);
+    }
+    // Only the jobs of the killed worker were repeated.
+    assert_eq!(repeated, 2);
+    for worker in &mut workers[1..] {
+        worker.signal(Signal::TERM);
+        assert_eq!(worker.ended().await.code(), Some(143));
+    }
+    let mut recorded: Vec<u64> = ["worker-1", "worker-2"]
+        .iter()
+        .flat_map(|name| printed(folder.path(), name))
+        .map(|line| {
+            assert_eq!(line["outcome"], "done", "{line}");
+            line["job"].as_u64().unwrap()
+        })
+        .collect();
+    recorded.sort_unstable();
+    assert_eq!(recorded, (1..=JOBS).collect::<Vec<_>>());
+    assert_eq!(printed(folder.path(), "worker-0"), Vec::<Value>::new());
+    cluster.equal_hash().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn stopped_worker_returns_its_job_without_using_up_an_attempt() {
+    let cluster = start().await;
+    let folder = TempDir::new().unwrap();
+    let started = folder.path().join("started");
+    fs::create_dir(&started).unwrap();
+    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let id = submit(&submitter, "a", 600).await;
+    let options = ["--exec", GATED, "--session-timeout", "10m"];
+    let mut worker = Worker::start(&cluster, folder.path(), "first", &options);
+    assert_eq!(wait_for_files(&started, 1).await, ["1.1"]);
+    worker.signal(Signal::INT);
+    assert_eq!(worker.ended().await.code(), Some(130));
+    let waiting = job(&submitter, id).await;
+    assert_eq!((&waiting["state"], &waiting["attempts-left"]), (&json!("waiting"), &json!(10)));
+
+    File::create(folder.path().join("go")).unwrap();
+    let mut worker = Worker::start(&cluster, folder.path(), "second", &options);
+    wait_until_done(&submitter, 1).await;
+    assert_eq!(job(&submitter, id).await["result"], "A");
+    worker.signal(Signal::TERM);
+    assert_eq!(worker.ended().await.code(), Some(143));
+    let out = fs::read_to_string(folder.path().join("second.out")).unwrap();
+    assert_eq!(out, "job=1 attempt=2 outcome=done\n");
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn paused_worker_continues_with_a_new_session() {
+    let cluster = start().await;
+    let folder = TempDir::new().unwrap();
+    let started = folder.path().join("started");
+    fs::create_dir(&started).unwrap();
+    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let id = submit(&submitter, "a", 600).await;
+    let options = ["--exec", GATED, "--session-timeout", "2s"];
+    let mut worker = Worker::start(&cluster, folder.path(), "w", &options);
+    wait_for_files(&started, 1).await;
+    worker.signal(Signal::STOP);
+    wait_for("the session expires", async || {
+        (job(&submitter, id).await["state"] == "waiting").then_some(())
+    })
+    .await
+    .unwrap();
+    worker.signal(Signal::CONT);
+    wait_for_files(&started, 2).await;
+    File::create(folder.path().join("go")).unwrap();
+    wait_until_done(&submitter, 1).await;
+    worker.signal(Signal::TERM);
+    assert_eq!(worker.ended().await.code(), Some(143));
+    let errors = fs::read_to_string(folder.path().join("w.err")).unwrap();
+    assert!(errors.contains("the session has ended: expired"), "{errors}");
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn failed_commands_are_recorded_and_repeated() {
+    let cluster = start().await;
+    let folder = TempDir::new().unwrap();
+    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let commands = [
+        ("exit 3", "exit code 3"),
+        ("kill -9 $$", "ended by signal 9"),
+        (r"printf '\377'", "the output is not UTF-8"),
+        ("yes", "the output is longer than 262144 bytes"),
+        // A control character has six bytes in JSON, which is too long for the module.
+        (r"head -c 100000 /dev/zero", "the result was refused: "),
+    ];
+    for (command, expected) in commands {
+        let submitted = json!({ "submit": {
+            "capability": "data-processor=v1.0", "payload": "unread", "attempts": 1,
+        } });
+        let submitted = call(&submitter, submitted).await;
+        let id = submitted["submitted"]["job"].as_u64().unwrap();
+        let mut worker = Worker::start(&cluster, folder.path(), "w", &["--exec", command]);
+        let failed = wait_for("the job has failed", async || {
+            let job = job(&submitter, id).await;
+            (job["state"] == "failed").then_some(job)
+        })
+        .await
+        .unwrap();
+        let error = failed["error"].as_str().unwrap();
+        assert!(error.starts_with(expected), "{command}: {error}");
+        worker.signal(Signal::TERM);
+        worker.ended().await;
+    }
+    // A failed job is repeated after a pause.
+    let id = submit(&submitter, "b", 60).await;
+    let options = ["--exec", "[ $QUORATE_ATTEMPT = 2 ] && cat"];
+    let _worker = Worker::start(&cluster, folder.path(), "w", &options);
+    wait_until_done(&submitter, 1).await;
+    let job = job(&submitter, id).await;
+    assert_eq!((&job["result"], &job["attempt"]), (&json!("b"), &json!(2)));
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn worker_renews_the_lease_while_its_command_runs() {
+    let cluster = start().await;
+    let folder = TempDir::new().unwrap();
+    fs::create_dir(folder.path().join("started")).unwrap();
+    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let long = submit(&submitter, "a", 3).await;
+    let options = ["--exec", GATED];
+    let _worker = Worker::start(&cluster, folder.path(), "w", &options);
+    wait_for_files(&folder.path().join("started"), 1).await;
+    // Measure the time with another job, whose lease of one second expires three times.
+    let idle = client(cluster.endpoints()).capability("idle", "v1").connect().await.unwrap();
+    let measure = json!({ "submit": {
+        "capability": "idle=v1", "payload": "", "lease-seconds": 1, "attempts": 3,
+    } });
+    call(&submitter, measure).await;
+    let mut requests = idle.requests().unwrap();
+    for attempt in 1..=3 {
+        let request = requests.next().await.unwrap();
+        let payload: Value = serde_json::from_slice(&request.payload).unwrap();
+        assert_eq!(payload["attempt"], attempt);
+        request.ack();
+    }
+    wait_for("the last lease expires", async || {
+        (totals(&submitter).await["failed"] == 1).then_some(())
+    })
+    .await
+    .unwrap();
+    let held = job(&submitter, long).await;
+    assert_eq!((&held["state"], &held["attempt"]), (&json!("running"), &json!(1)));
+    File::create(folder.path().join("go")).unwrap();
+    wait_until_done(&submitter, 1).await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn worker_without_a_command_prints_jobs() {
+    let cluster = start().await;
+    let folder = TempDir::new().unwrap();
+    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    submit(&submitter, "one line", 60).await;
+    let mut worker = Worker::start(&cluster, folder.path(), "json", &["-o", "json"]);
+    wait_until_done(&submitter, 1).await;
+    worker.signal(Signal::TERM);
+    assert_eq!(worker.ended().await.code(), Some(143));
+    let lines = printed(folder.path(), "json");
+    assert_eq!(lines[0]["payload"], "one line");
+    assert_eq!(lines[1], json!({ "job": 1, "attempt": 1, "outcome": "done" }));
+    let errors = fs::read_to_string(folder.path().join("json.err")).unwrap();
+    assert_eq!(errors, "waiting for jobs - press Ctrl+C to stop\n");
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn worker_refuses_other_modules() {
+    let cluster = Cluster::start(1).await.unwrap();
+    let output = cluster.quorate(&["work", "--capability", "a=b"]).unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    let errors = String::from_utf8(output.stderr).unwrap();
+    assert!(errors.contains("error[not-applied]: the module kv has no command `done`"), "{errors}");
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn commands_in_the_documentation_work() {
+    let text = include_str!("../../../../docs/work-queue.md");
+    let cluster = start().await;
+    let folder = TempDir::new().unwrap();
+    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let work = text.lines().find(|line| line.starts_with("    quorate work ")).unwrap();
+    let worker = cluster
+        .quorate_command(&arguments(work))
+        .current_dir(folder.path())
+        .stdout(Stdio::null())
+        .spawn();
+    let _worker = Worker(worker.unwrap());
+    let mut lines = text.lines();
+    let mut tried = 0;
+    while let Some(line) = lines.next() {
+        let Some(command) = line.strip_prefix("    $ ") else {
+            continue;
+        };
+        if command.contains(" query ") {
+            wait_until_done(&submitter, 1).await;
+        }
+        let output = cluster.quorate(&arguments(command)).unwrap();
+        let output = String::from_utf8(output.stdout).unwrap();
+        let expected = lines.next().unwrap().trim();
+        let (begin, end) = expected.split_once(" ... ").unwrap_or((expected, ""));
+        assert!(output.starts_with(begin), "{output}");
+        assert!(output.trim().ends_with(end), "{output}");
+        tried += 1;
+    }
+    assert_eq!(tried, 2);
+}
+
+/// Splits a command line. Its last argument is in quotation marks.
+fn arguments(line: &str) -> Vec<&str> {
+    let (plain, quoted) = line.trim().split_once('\'').unwrap();
+    let mut arguments: Vec<&str> = plain.split_whitespace().skip(1).collect();
+    arguments.push(quoted.trim_end_matches('\''));
+    arguments
+}

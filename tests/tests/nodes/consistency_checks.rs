@@ -1,0 +1,146 @@
+//! Nodes compare their data. A node whose file differs from a majority stops.
+
+use crate::memory;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use memory::{Cluster, Host, NODES, done, get, set, value, wait_until};
+use quorate_core::query;
+use quorate_node::StartError;
+use quorate_raft::machine::consistency_checks::ConsistencyStatus;
+use quorate_storage::disk::Disk;
+
+/// A node with the failpoint stores a wrong value for this key.
+const TEXT: &str = "poisoned";
+
+/// Starts nodes that compare ranges of about `consistency_check_bytes`.
+async fn start(consistency_check_bytes: usize) -> Cluster {
+    Cluster::start_with(move |_, setup| {
+        setup.settings.tuning.consistency_check_interval = Duration::from_secs(10);
+        setup.settings.tuning.consistency_check_bytes = consistency_check_bytes;
+    })
+    .await
+}
+
+/// Restarts a node with the failpoint.
+async fn break_disk(cluster: &mut Cluster, node: u64) {
+    let disk = cluster.stop_node(node).await;
+    let started = cluster.try_start_node(node, disk, |setup| {
+        setup.settings.tuning.state.wrong_value_at = Some(TEXT.as_bytes().to_vec());
+    });
+    started.await.unwrap();
+}
+
+fn status(cluster: &Cluster, node: u64) -> ConsistencyStatus {
+    let status = cluster.hosts[&node].group.apply_status().consistency_checks().status();
+    *status.borrow()
+}
+
+async fn node_with_a_wrong_value_stops(is_leader: bool) {
+    let mut cluster = start(64 << 20).await;
+    let leader = cluster.leader().await;
+    let broken = 1 + leader % NODES;
+    break_disk(&mut cluster, broken).await;
+    if is_leader {
+        cluster.make_leader(broken).await;
+    }
+    let (mut client, credentials) = cluster.create_session().await;
+    assert_eq!(client.call(1, set(TEXT, "value")).await, done());
+    let metrics = Arc::clone(&cluster.hosts[&broken].metrics);
+    let (fault, disk) = cluster.fail_node(broken).await;
+    assert!(fault.message.contains("a majority"), "{fault}");
+    assert_eq!(metrics.state_hash_mismatch.get(), 1);
+
+    let mut client = cluster.resume(&credentials).await;
+    assert_eq!(client.call(2, get(TEXT)).await, value("value"));
+    tokio::time::sleep(Duration::from_secs(600)).await;
+    for (id, host) in &cluster.hosts {
+        assert_eq!(host.metrics.state_hash_mismatch.get(), 0);
+        assert!(matches!(status(&cluster, *id), ConsistencyStatus::Agrees { .. }));
+    }
+    assert_eq!(client.call(3, set("other", "value")).await, done());
+
+    // The node refuses to start again, even without the failpoint.
+    assert!(disk.exists("state.differs").unwrap());
+    let started = cluster.try_start_node(broken, disk, |_| ()).await;
+    assert!(matches!(started, Err(StartError::Differs(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_with_a_wrong_value_stops() {
+    node_with_a_wrong_value_stops(false).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_with_a_wrong_value_stops() {
+    node_with_a_wrong_value_stops(true).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_different_nodes_serve_nothing_until_the_third_one_decides() {
+    let mut cluster = start(64 << 20).await;
+    let leader = cluster.leader().await;
+    let (broken, missing) = (1 + leader % NODES, 1 + (leader + 1) % NODES);
+    break_disk(&mut cluster, broken).await;
+    let (mut client, credentials) = cluster.create_session().await;
+    assert_eq!(client.call(1, set("sound", "value")).await, done());
+    let disk = cluster.stop_node(missing).await;
+    let mut client = cluster.resume(&credentials).await;
+    assert_eq!(client.call(2, set(TEXT, "value")).await, done());
+    wait_until("both nodes notice the difference", || {
+        let is_undecided =
+            |node| matches!(status(&cluster, node), ConsistencyStatus::Undecided { .. });
+        is_undecided(leader) && is_undecided(broken)
+    })
+    .await;
+    let serves = || cluster.hosts.values().any(Host::is_serving);
+    wait_until("no node serves", || !serves()).await;
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    assert!(!serves());
+    assert!(!cluster.hosts.values().any(Host::has_failed));
+
+    cluster.start_node(missing, disk).await;
+    cluster.fail_node(broken).await;
+    let mut client = cluster.resume(&credentials).await;
+    assert_eq!(client.call(3, get(TEXT)).await, value("value"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn checks_cover_all_keys_repeatedly_despite_a_leader_change() {
+    let cluster = start(2000).await;
+    let (mut client, credentials) = cluster.create_session().await;
+    for key in 0..40 {
+        let set = set(&format!("key-{key:02}"), &"v".repeat(100));
+        assert_eq!(client.call(1 + key, set).await, done());
+    }
+    let end = |node: u64| {
+        let view = cluster.hosts[&node].group.state().view();
+        query::consistency_check_end(&*view).unwrap()
+    };
+    let mut ends = Vec::new();
+    for round in 0..60 {
+        let leader = cluster.leader().await;
+        if round == 20 {
+            cluster.hosts[&leader].group.transfer_leadership(Duration::from_secs(10)).await;
+        }
+        let newest = end(leader);
+        if ends.last() != Some(&newest) {
+            ends.push(newest);
+        }
+        tokio::time::sleep(Duration::from_secs(5)).await;
+    }
+    // The last range has an empty end.
+    let passes = ends.iter().filter(|end| end.is_empty()).count();
+    assert!(passes >= 3, "{ends:02x?}");
+    assert!(ends.len() > 3 * passes, "a pass has several ranges: {ends:02x?}");
+    for pass in ends.split(|end| end.is_empty()) {
+        assert!(pass.is_sorted(), "{pass:02x?}");
+    }
+    for node in cluster.hosts.keys() {
+        assert!(matches!(status(&cluster, *node), ConsistencyStatus::Agrees { .. }));
+    }
+    let mut client = cluster.resume(&credentials).await;
+    assert_eq!(client.call(41, set("a", "b")).await, done());
+    assert!(!cluster.hosts.values().any(Host::has_failed));
+}

@@ -1,0 +1,284 @@
+//! Dry runs of a deployment, on a copy of the leader's data.
+
+use crate::keyed_commands::{call, count};
+use crate::memory;
+use crate::modules::{at_leader, leader};
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use memory::{ClientConnection, Cluster, ModuleFaults};
+use quorate_core::stored_modules::hash_of;
+use quorate_node::admin::{MigrationOutcome, Transition};
+use quorate_node::modules::{DryRunReport, Mode, ModuleManager};
+use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
+use quorate_tests::tally::{PANICS, Tally, counted};
+
+pub(crate) const CHECK_TIME: Duration = Duration::from_secs(10);
+
+/// Starts a cluster with the module tally. Then counts `names`, which nodes do not flush.
+async fn start(names: &[&str], faults: &Arc<ModuleFaults>) -> (Cluster, ClientConnection) {
+    let faults = Arc::clone(faults);
+    let cluster = Cluster::start_with(move |_, setup| {
+        setup.use_tally();
+        setup.inject(&faults);
+        setup.settings.tuning.state.flush_interval = Duration::from_secs(100_000);
+    })
+    .await;
+    let (mut client, _) = cluster.create_session().await;
+    for host in cluster.hosts.values() {
+        host.group.state().flush_memtable().await.unwrap();
+    }
+    for (request, name) in (1..).zip(names) {
+        let outcome = client.call(request, name.as_bytes().to_vec()).await;
+        assert!(matches!(outcome, Outcome::Success { .. }));
+    }
+    cluster.wait_until_equal().await;
+    (cluster, client)
+}
+
+async fn dry_run(manager: &ModuleManager, module: &Tally) -> DryRunReport {
+    manager.dry_run(module.wasm(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_migrates_a_copy_and_proposes_nothing() {
+    let (cluster, _client) = start(&["a", "b", "c", "a"], &Arc::default()).await;
+    let host = leader(&cluster).await;
+    let before = (host.last_entry(), host.state());
+    let report = dry_run(host.group.modules(), &Tally::second()).await;
+    assert_eq!((&report.transition, &*report.version), (&Transition::Migrate, "2.0.0"));
+    assert_eq!((report.chunks, report.chunks_missing), (1, 1));
+    let migration = report.migration.unwrap();
+    assert_eq!((&migration.outcome, migration.as_of), (&MigrationOutcome::Success, host.state().0));
+    // The migration deletes each of three keys, and writes another one.
+    assert_eq!((migration.keys_written, migration.keys_deleted), (3, 3));
+    assert!(migration.keys_read >= 3 && migration.fuel > 0, "{migration:?}");
+    assert_eq!((migration.keys_before, migration.keys_after), (Some(3), Some(3)));
+    assert_eq!(migration.bytes_before, Some(3 * (3 + 8)));
+    assert_eq!(migration.bytes_after, migration.bytes_before);
+    assert_eq!((host.last_entry(), host.state()), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_repeats_commands_since_the_last_flush_and_compares_responses() {
+    let names: Vec<String> = (0..30).map(|n| format!("name-{}", n % 3)).collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let (cluster, mut client) = start(&names, &Arc::default()).await;
+    let host = leader(&cluster).await;
+    let manager = host.group.modules();
+    // Responses contain the version, so all of them differ.
+    let replay = dry_run(manager, &Tally::new(6, 1)).await.replay.unwrap();
+    assert_eq!((replay.commands, replay.differing), (30, 30));
+    assert!(replay.complete && replay.diverged_at.is_none(), "{replay:?}");
+    assert_eq!(replay.entries, replay.compared_hashes);
+    assert_eq!(replay.to, host.last_entry());
+    assert_eq!(replay.differences.len(), 20, "the report shows only some differences");
+    let shown = &replay.differences[0];
+    assert_eq!(shown.was, hex::encode(counted(1, 1)));
+    assert_eq!(shown.would, hex::encode(counted(6, 1)));
+
+    // A module with the same code, but another hash.
+    let same = Tally { padding: 10, ..Tally::new(1, 1) };
+    let report = dry_run(manager, &same).await;
+    assert_eq!(report.transition, Transition::Unchanged);
+    let replay = report.replay.unwrap();
+    assert_eq!((replay.commands, replay.differing), (30, 0));
+    assert_eq!(replay.fuel_was, replay.fuel_would);
+
+    // After a flush, the dry run sends the last commands again to the newest data.
+    host.group.state().flush_memtable().await.unwrap();
+    let replay = dry_run(manager, &same).await.replay.unwrap();
+    assert_eq!((replay.commands, replay.entries), (0, 0));
+    assert_eq!((replay.repeated, replay.differing), (30, 0));
+    let replay = dry_run(manager, &Tally::new(6, 1)).await.replay.unwrap();
+    assert_eq!((replay.repeated, replay.differing), (30, 30));
+    assert_eq!(replay.differences[0].was, hex::encode(counted(1, 11)));
+    client.call(31, b"name-0".to_vec()).await;
+    let replay = dry_run(manager, &same).await.replay.unwrap();
+    assert_eq!((replay.commands, replay.differing), (1, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_compares_commands_with_an_idempotency_key() {
+    let (cluster, mut client) = start(&[], &Arc::default()).await;
+    for key in [1, 2, 3] {
+        call(&mut client, count(key, b"a")).await;
+    }
+    let host = leader(&cluster).await;
+    let manager = host.group.modules();
+    let same = Tally { padding: 10, ..Tally::new(1, 1) };
+    for (commands, repeated) in [(3, 0), (0, 3)] {
+        for (module, differing) in [(&same, 0), (&Tally::new(6, 1), 3)] {
+            let replay = dry_run(manager, module).await.replay.unwrap();
+            let found = (replay.commands, replay.repeated, replay.differing);
+            assert_eq!(found, (commands, repeated, differing), "{replay:?}");
+        }
+        host.group.state().flush_memtable().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_gives_both_modules_the_same_time_index_and_random_numbers() {
+    let (cluster, mut client) = start(&[], &Arc::default()).await;
+    // The sum of the first 32 bytes of the input.
+    let step = "(i64.add
+        (i64.add (i64.load (i32.const 65536)) (i64.load (i32.const 65544)))
+        (i64.add (i64.load (i32.const 65552)) (i64.load (i32.const 65560))))";
+    let module = Tally { step, ..Tally::new(1, 1) };
+    crate::modules::deploy(&at_leader(&cluster).await, &module).await.unwrap();
+    client.call(1, b"a".to_vec()).await;
+    let mut keyed = count(1, b"a");
+    if let ClientMessage::KeyedCommand { module: hash, .. } = &mut keyed {
+        *hash = hash_of(&module.wasm()).0;
+    }
+    assert!(matches!(call(&mut client, keyed).await, Outcome::Success { .. }));
+    let host = leader(&cluster).await;
+    let manager = host.group.modules();
+    // At first, the module is newer than the last flush, so the commands cannot be replayed there.
+    for is_complete in [false, true] {
+        let same = Tally { padding: 10, ..module.clone() };
+        for (module, differing) in [(&same, 0), (&Tally::new(1, 1), 2)] {
+            let replay = dry_run(manager, module).await.replay.unwrap();
+            let found = (replay.complete, replay.repeated, replay.differing);
+            assert_eq!(found, (is_complete, 2, differing), "{replay:?}");
+        }
+        host.group.state().flush_memtable().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_compares_the_answers_to_recent_queries() {
+    let (cluster, mut client) = start(&[], &Arc::default()).await;
+    let (consistency, payload) = (Consistency::Linearizable, b"a".to_vec());
+    client.send(ClientMessage::Query { correlation: 1, consistency, payload }).await;
+    assert!(matches!(client.next().await, ServerMessage::QueryResponse { .. }));
+    let manager = at_leader(&cluster).await;
+    let replay = dry_run(&manager, &Tally::new(6, 1)).await.replay.unwrap();
+    assert_eq!((replay.queries, replay.differing), (1, 1), "{replay:?}");
+    let shown = &replay.differences[0];
+    assert_eq!(shown.to, hex::encode(b"a"));
+    assert_eq!(shown.was, hex::encode(counted(1, 0)));
+    assert_eq!(shown.would, hex::encode(counted(6, 0)));
+
+    let same = Tally { padding: 10, ..Tally::new(1, 1) };
+    let replay = dry_run(&manager, &same).await.replay.unwrap();
+    assert_eq!((replay.queries, replay.differing), (1, 0), "{replay:?}");
+}
+
+/// For example, the nodes applied the entry with another build.
+#[tokio::test(start_paused = true)]
+async fn dry_run_names_the_entry_whose_result_it_cannot_reproduce() {
+    let faults = Arc::default();
+    let (cluster, mut client) = start(&["a", "b"], &faults).await;
+    let host = leader(&cluster).await;
+    let manager = host.group.modules();
+    let other = Tally::new(6, 1);
+    let replay = dry_run(manager, &other).await.replay.unwrap();
+    assert!(replay.complete && replay.diverged_at.is_none(), "{replay:?}");
+
+    // All nodes count `d` instead of `c`, but the dry run does not.
+    *faults.replaced_input.lock().unwrap() = Some([b"c", b"d"]);
+    client.call(3, b"c".to_vec()).await;
+    client.call(4, b"a".to_vec()).await;
+    let replay = dry_run(manager, &other).await.replay.unwrap();
+    let entry = replay.diverged_at.unwrap();
+    assert!(entry <= host.last_entry() && entry > replay.to, "{replay:?}");
+    assert!(!replay.complete, "{replay:?}");
+    assert_eq!(replay.commands, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_reports_a_failed_migration() {
+    let (cluster, _client) = start(&["a"], &Arc::default()).await;
+    let host = leader(&cluster).await;
+    let before = host.last_entry();
+    let failing = Tally { migrate: PANICS, ..Tally::second() };
+    let report = dry_run(host.group.modules(), &failing).await;
+    let migration = report.migration.unwrap();
+    assert_eq!(migration.outcome.to_string(), "module-migration-failed");
+    let message = migration.message.unwrap();
+    assert!(message.contains("panicked at src/tally.rs:17: it does not fit"), "{message}");
+    assert!(report.replay.is_none());
+    assert_eq!((migration.keys_before, migration.keys_after), (Some(1), Some(1)));
+    assert_eq!(host.last_entry(), before);
+    assert!(host.group.modules().module_log().failed_activations().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_fails_like_a_deployment() {
+    let (cluster, _client) = start(&["a"], &Arc::default()).await;
+    let manager = at_leader(&cluster).await;
+    let other = Tally { name: "other", ..Tally::new(9, 1) };
+    let error =
+        manager.dry_run(other.wasm(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
+    assert_eq!(error.code(), "module-name");
+    let report =
+        manager.dry_run(other.wasm(), Mode::Reinstall, Vec::new(), CHECK_TIME).await.unwrap();
+    assert_eq!(report.transition, Transition::Reinstall);
+    let migration = report.migration.unwrap();
+    assert_eq!((migration.keys_before, migration.keys_after), (Some(1), Some(0)));
+    let other_state = Tally::new(3, 3).wasm();
+    let error =
+        manager.dry_run(other_state.clone(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
+    assert_eq!(error.code(), "module-state-version");
+    let error =
+        manager.dry_run(b"no wasm".to_vec(), Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
+    assert_eq!(error.code(), "module-rejected");
+    let active = dry_run(&manager, &Tally::new(1, 1)).await;
+    assert_eq!((&active.transition, active.migration), (&Transition::None, None));
+    let follower = &cluster.hosts[&cluster.follower(cluster.leader().await)];
+    let manager = follower.group.modules();
+    let error = manager.dry_run(other_state, Mode::Auto, Vec::new(), CHECK_TIME).await.unwrap_err();
+    assert_eq!(error.code(), "not-leader");
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_run_reveals_data_that_a_migration_loses() {
+    let (cluster, mut client) = start(&["a"], &Arc::default()).await;
+    let host = leader(&cluster).await;
+    host.group.state().flush_memtable().await.unwrap();
+    client.call(2, b"a".to_vec()).await;
+    // The module returns version 1, so that only the count can differ.
+    let forgetful = Tally {
+        version: 1,
+        migrate: "(call $delete (i32.const 4104) (i32.load (i32.const 4096)))",
+        ..Tally::second()
+    };
+    let replay = dry_run(host.group.modules(), &forgetful).await.replay.unwrap();
+    assert_eq!((replay.commands, replay.repeated, replay.differing), (1, 1, 2), "{replay:?}");
+    assert_eq!(replay.differences[0].was, hex::encode(counted(1, 2)));
+    assert_eq!(replay.differences[0].would, hex::encode(counted(1, 1)));
+}
+
+/// The replay does not read the values, so it cannot find this.
+#[tokio::test(start_paused = true)]
+async fn dry_run_finds_data_that_the_new_module_cannot_decode() {
+    let (cluster, _client) = start(&["a", "b", "a"], &Arc::default()).await;
+    let manager = at_leader(&cluster).await;
+    let with_check = |value_bytes| Tally { value_bytes, padding: 10, ..Tally::new(1, 1) };
+    let report = dry_run(&manager, &with_check(Some(16))).await;
+    assert_eq!(report.transition, Transition::Unchanged);
+    assert_eq!(report.replay.map(|replay| replay.differing), Some(0));
+    let check = report.data_check.unwrap();
+    assert_eq!(check.error.as_deref(), Some("malformed state in \"counts\""));
+    assert!(!check.complete);
+
+    let check = dry_run(&manager, &with_check(Some(8))).await.data_check.unwrap();
+    assert_eq!((check.values, check.complete, check.error), (2, true, None));
+    // A module may leave out the function.
+    assert_eq!(dry_run(&manager, &with_check(None)).await.data_check, None);
+    // The new module gets the migrated data.
+    let check = dry_run(&manager, &Tally { value_bytes: Some(8), ..Tally::second() }).await;
+    assert_eq!(check.data_check.map(|check| (check.values, check.complete)), Some((2, true)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn data_check_without_time_is_incomplete() {
+    let (cluster, _client) = start(&["a", "b"], &Arc::default()).await;
+    let manager = at_leader(&cluster).await;
+    let module = Tally { value_bytes: Some(8), ..Tally::second() }.wasm();
+    let report = manager.dry_run(module, Mode::Auto, Vec::new(), Duration::ZERO).await.unwrap();
+    let check = report.data_check.unwrap();
+    assert_eq!((check.values, check.complete, check.error), (1, false, None));
+}

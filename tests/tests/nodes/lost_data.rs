@@ -1,0 +1,162 @@
+//! Nodes whose data directory is empty, half filled, or in use twice.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_node::StartError;
+use quorate_node::repair::new_cluster::{Survivor, restore};
+use quorate_raft::network::other_cluster::Sighting;
+use quorate_raft::rpc::Kind;
+use quorate_runtime::drive::Driver;
+use quorate_storage::disk::Disk as _;
+use quorate_storage::memory_disk::{Fault, MemoryDisk};
+
+use crate::forks::save_snapshot;
+use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value, wait_until};
+
+/// Returns a cluster that began with node 1 alone, and has grown to three voters.
+async fn grown_cluster() -> Cluster {
+    let mut cluster = Cluster::start_alone().await;
+    cluster.join(None).await;
+    cluster.join(None).await;
+    cluster.wait_for_members(&[1, 2, 3]).await;
+    cluster
+}
+
+fn alone(setup: &mut NodeSetup) {
+    setup.settings.peers.retain(|node, _| *node == 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn joined_node_that_lost_its_log_does_not_join_again() {
+    let mut cluster = Cluster::start().await;
+    let (token, disk) = (cluster.invite(Some(3)).await, MemoryDisk::new());
+    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
+    // Keep a copy of the directory from the moment at which it had only the incarnation.
+    cluster.network.lose_response(Kind::Join);
+    let first = cluster.try_start_node(4, disk.clone(), join);
+    assert!(tokio::time::timeout(Duration::from_millis(500), first).await.is_err());
+    let before_the_log = disk.copy();
+    cluster.try_start_node(4, disk, join).await.unwrap();
+    cluster.wait_for_members(&[1, 2, 4]).await;
+
+    let without_log = cluster.stop_node(4).await;
+    for file in ["raft.redb", "state.redb"] {
+        without_log.remove(file).unwrap();
+    }
+    for disk in [without_log, before_the_log] {
+        let error = cluster.try_start_node(4, disk, join).await.unwrap_err();
+        assert!(matches!(error, StartError::NotInvited { .. }), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_node_with_an_empty_directory_forms_no_second_cluster() {
+    let mut cluster = grown_cluster().await;
+    cluster.kill_node(1).await;
+    cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
+    let local_node = cluster.hosts[&1].group.local_node().clone();
+    let (fault, _) = cluster.fail_node(1).await;
+    assert!(fault.needs_operator && fault.message.contains("empty data directory"), "{fault}");
+    assert_eq!(local_node.cluster(), [0; 16]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_cluster_stops_for_good_when_the_first_one_returns() {
+    let mut cluster = grown_cluster().await;
+    cluster.kill_node(1).await;
+    cluster.network.isolate(1);
+    cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
+    cluster.hosts[&1].ready().await;
+    cluster.network.heal();
+    let (_, disk) = cluster.fail_node(1).await;
+    let error = cluster.try_start_node(1, disk, alone).await.unwrap_err();
+    assert!(matches!(error, StartError::Marked(_)), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_may_not_form_a_cluster_needs_its_data() {
+    let may_not_form = |setup: &mut NodeSetup| setup.settings.may_form = false;
+    let error = Host::start_with(MemoryDisk::new(), may_not_form).await.err().unwrap();
+    assert!(matches!(error, StartError::NoData), "{error}");
+    let disk = Host::start(MemoryDisk::new()).await.stop().await;
+    Host::start_with(disk, may_not_form).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_restore_is_refused_until_it_is_repeated() {
+    let old = Host::start(MemoryDisk::new()).await;
+    let mut client = old.connect().await;
+    client.create().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    let snapshot = save_snapshot(&old).await;
+    let try_restore = async |disk: &MemoryDisk| {
+        let driver = Driver::simulation(1002, 0);
+        let restored = restore(Arc::new(disk.clone()), &driver, 1, snapshot.as_slice()).await;
+        driver.switch_off().await;
+        restored.is_ok()
+    };
+    let mut refused = 0;
+    // The marker needs the first few changes.
+    for changes in (5..).step_by(7) {
+        let disk = MemoryDisk::new();
+        disk.arm(Some(Fault::Change(changes)));
+        if try_restore(&disk).await {
+            break;
+        }
+        disk.lose_power(&mut |_| 1);
+        let host = match Host::start_with(disk.clone(), |_| ()).await {
+            Ok(host) => host,
+            Err(error) => {
+                assert!(matches!(error, StartError::Marked(_)), "{error}");
+                refused += 1;
+                assert!(try_restore(&disk).await);
+                Host::start(disk).await
+            }
+        };
+        let mut client = host.connect().await;
+        client.create().await;
+        assert_eq!(client.call(1, get("a")).await, value("1"), "after {changes} changes");
+    }
+    assert!(refused > 1, "{refused}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_nodes_do_not_return_beside_a_repaired_one() {
+    let mut cluster = Cluster::start().await;
+    let (survivor, lost) = (cluster.stop_node(3).await, cluster.stop_node(2).await);
+    let inspected = Survivor::inspect(Arc::new(survivor.clone()), Driver::simulation(1003, 0));
+    inspected.await.unwrap().begin_cluster().await.unwrap();
+    cluster.start_node(3, survivor).await;
+    let error = cluster.try_start_node(2, lost, |_| ()).await.unwrap_err();
+    assert!(matches!(error, StartError::Superseded { node: 3 }), "{error}");
+
+    // Node 1 has run all the time. Both sides notice the other one.
+    let sighting = |cluster: &Cluster, node| cluster.hosts[&node].group.other_cluster();
+    wait_until("both clusters report it", || {
+        matches!(sighting(&cluster, 1), Some(Sighting::Answered { member: 3, .. }))
+            && sighting(&cluster, 3) == Some(Sighting::Called { node: 1 })
+    })
+    .await;
+    cluster.stop_node(1).await;
+    wait_until("the report ends", || sighting(&cluster, 3).is_none()).await;
+    assert!(cluster.hosts[&3].is_serving());
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_that_starts_together_with_its_original_stops() {
+    let mut cluster = Cluster::start().await;
+    let original = cluster.stop_node(3).await;
+    let elsewhere = |setup: &mut NodeSetup| {
+        setup.settings.member.raft = "10.0.9.3:7100".to_owned();
+        setup.settings.member.client = "tcp://10.0.9.3:7001".to_owned();
+    };
+    // Neither finds the other one at its start.
+    cluster.network.isolate(3);
+    cluster.try_start_node(3, original.copy(), elsewhere).await.unwrap();
+    let copy = cluster.hosts.remove(&3).unwrap();
+    cluster.start_node(3, original).await;
+    cluster.network.heal();
+    let (fault, _) = copy.fail().await;
+    assert!(fault.needs_operator && fault.message.contains("another process"), "{fault}");
+}

@@ -1,0 +1,373 @@
+//! Nodes join, are replaced, leave, and move to other addresses.
+
+use crate::memory;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use memory::{Cluster, NODES, NodeSetup, done, set, value, wait_until};
+use openraft::raft::AppendEntriesRequest;
+use quorate_node::StartError;
+use quorate_protocol::v2::Outcome;
+use quorate_raft::network::Caller;
+use quorate_raft::rpc::{self, Kind};
+use quorate_raft::types::{NodeId, Vote};
+use quorate_storage::memory_disk::MemoryDisk;
+
+fn moved_address(node: NodeId) -> String {
+    format!("10.0.9.{node}:7100")
+}
+
+/// Starts a node at another address. It does not know the new addresses of others.
+async fn start_elsewhere(cluster: &mut Cluster, node: NodeId, disk: MemoryDisk) {
+    let move_away = |setup: &mut NodeSetup| {
+        setup.settings.member.raft = moved_address(node);
+    };
+    cluster.try_start_node(node, disk, move_away).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_takes_the_place_of_a_dead_one() {
+    let mut cluster = Cluster::start().await;
+    let (mut client, credentials) = cluster.create_session().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    let leader = cluster.leader().await;
+    let dead = cluster.follower(leader);
+    let disk = cluster.kill_node(dead).await;
+
+    let new = cluster.join(Some(dead)).await;
+    assert_eq!(new, 4);
+    let left = (1..=NODES).filter(|node| *node != dead);
+    cluster.wait_for_members(&left.chain([new]).collect::<Vec<_>>()).await;
+    assert_eq!(client.call(2, set("a", "2")).await, done());
+    cluster.wait_until_equal().await;
+
+    // The new node can lead.
+    cluster.make_leader(new).await;
+    let mut client = cluster.resume(&credentials).await;
+    assert_eq!(client.call(3, memory::get("a")).await, value("2"));
+
+    let error = cluster.try_start_node(dead, disk, |_| ()).await.unwrap_err();
+    assert!(matches!(error, StartError::Removed), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_learners_become_voters_together() {
+    let mut cluster = Cluster::start_alone().await;
+    let (mut client, _) = cluster.create_session().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    cluster.join(None).await;
+    cluster.wait_until_equal().await;
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let membership = cluster.hosts[&1].group.consensus().membership();
+    assert_eq!(membership.voters.newest(), [1].into());
+    cluster.join(None).await;
+    cluster.wait_for_members(&[1, 2, 3]).await;
+    cluster.kill_node(1).await;
+    cluster.leader().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_leader_transfers_leadership_and_stops() {
+    let mut cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    let (mut client, _) = cluster.create_session().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    cluster.remove(leader).await.unwrap();
+    let left: Vec<NodeId> = (1..=NODES).filter(|node| *node != leader).collect();
+    cluster.wait_for_members(&left).await;
+    let (fault, _) = cluster.fail_node(leader).await;
+    assert!(fault.needs_operator && fault.message.contains("removed"), "{fault}");
+    assert_eq!(client_value(&cluster).await, value("1"));
+}
+
+/// A node that was cut off does not hear that it has no vote any more.
+#[tokio::test(start_paused = true)]
+async fn a_removed_node_stops_although_it_missed_the_change() {
+    let mut cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    let removed = cluster.follower(leader);
+    cluster.network.isolate(removed);
+    cluster.remove(removed).await.unwrap();
+    let left: Vec<NodeId> = (1..=NODES).filter(|node| *node != removed).collect();
+    cluster.wait_for_members(&left).await;
+    cluster.network.heal();
+    let (fault, _) = cluster.fail_node(removed).await;
+    assert!(fault.message.contains("removed"), "{fault}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_node_votes_as_long_as_it_is_needed() {
+    let mut cluster = Cluster::start().await;
+    let (mut client, _) = cluster.create_session().await;
+    let leader = cluster.leader().await;
+    let others: Vec<NodeId> = (1..=NODES).filter(|node| *node != leader).collect();
+    cluster.remove(others[0]).await.unwrap();
+    let removed = cluster.kill_node(others[0]).await;
+    let disk = cluster.kill_node(others[1]).await;
+    removed.lose_power(&mut |_| 1);
+    disk.lose_power(&mut |_| 1);
+    // Until the other node answers, the leader needs the vote of the removed one.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.start_node(others[0], removed).await;
+    while client.call(1, set("a", "1")).await != done() {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    cluster.start_node(others[1], disk).await;
+    cluster.wait_for_members(&[leader, others[1]]).await;
+}
+
+async fn client_value(cluster: &Cluster) -> Outcome {
+    let mut client = cluster.connect().await;
+    client.create_with([2; 16], 10_000).await;
+    client.call(1, memory::get("a")).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn removing_a_node_must_leave_a_majority() {
+    let mut cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    let others: Vec<NodeId> = (1..=NODES).filter(|node| *node != leader).collect();
+    cluster.invite(None).await;
+    cluster.kill_node(others[0]).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    assert_eq!(cluster.remove(others[1]).await, Err("majority-lost".to_owned()));
+    assert_eq!(cluster.remove(9).await, Err("node-unknown".to_owned()));
+    cluster.remove(others[0]).await.unwrap();
+    cluster.wait_for_members(&[leader, others[1]]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_is_valid_for_one_node() {
+    let mut cluster = Cluster::start().await;
+    let token = cluster.invite(None).await;
+    let mut forged = token.clone();
+    forged.secret[0] ^= 1;
+    for (token, is_valid) in [(forged, false), (token.clone(), true), (token, false)] {
+        let (node, join) = (token.node, |setup: &mut NodeSetup| setup.settings.join = Some(token));
+        let started = cluster.try_start_node(node, MemoryDisk::new(), join).await;
+        match started {
+            Ok(()) => assert!(is_valid),
+            Err(error) => {
+                assert!(!is_valid && matches!(error, StartError::NotInvited { .. }), "{error}")
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_expires_by_the_clocks_of_a_majority() {
+    const DAY_US: i64 = 24 * 3600 * 1_000_000;
+    for (wrong_clocks, is_valid) in [(1, true), (2, false)] {
+        let mut cluster = Cluster::start().await;
+        let leader = cluster.leader().await;
+        let token = cluster.invite(None).await;
+        for node in [leader, cluster.follower(leader)].into_iter().take(wrong_clocks) {
+            cluster.hosts[&node].driver.shift_wall_clock(DAY_US);
+        }
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let (node, join) = (token.node, |setup: &mut NodeSetup| setup.settings.join = Some(token));
+        let started = cluster.try_start_node(node, MemoryDisk::new(), join).await;
+        assert_eq!(started.is_ok(), is_valid, "{started:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_id_is_never_used_again() {
+    let mut cluster = Cluster::start().await;
+    let removed = cluster.join(None).await;
+    cluster.remove(removed).await.unwrap();
+    cluster.wait_for_members(&[1, 2, 3]).await;
+    assert!(cluster.invite(None).await.node > removed);
+}
+
+/// The answer to the request may get lost after the leader has added the node.
+#[tokio::test(start_paused = true)]
+async fn a_node_joins_although_the_answer_was_lost() {
+    let mut cluster = Cluster::start().await;
+    cluster.leader().await;
+    cluster.network.lose_response(Kind::Join);
+    let new = cluster.join(None).await;
+    wait_until("the new node has the data", || cluster.hosts[&new].state().0 > 0).await;
+    cluster.wait_until_equal().await;
+}
+
+/// The node stops after the leader has added it, but before it knows that.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_stopped_while_joining_uses_its_token_again() {
+    let mut cluster = Cluster::start().await;
+    cluster.leader().await;
+    cluster.network.lose_response(Kind::Join);
+    let (token, disk) = (cluster.invite(None).await, MemoryDisk::new());
+    let node = token.node;
+    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
+    let first = cluster.try_start_node(node, disk.clone(), join);
+    assert!(tokio::time::timeout(Duration::from_millis(500), first).await.is_err());
+    cluster.try_start_node(node, disk, join).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_follows_a_node_to_its_new_address() {
+    let mut cluster = Cluster::start().await;
+    let (mut client, _) = cluster.create_session().await;
+    let leader = cluster.leader().await;
+    let node = cluster.follower(leader);
+    let disk = cluster.stop_node(node).await;
+    start_elsewhere(&mut cluster, node, disk).await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    cluster.wait_until_equal().await;
+    wait_until("the membership has the new address", || {
+        let members = cluster.hosts[&leader].group.consensus().members();
+        members[&node].raft == moved_address(node)
+    })
+    .await;
+}
+
+/// The nodes find each other with the configured peers.
+#[tokio::test(start_paused = true)]
+async fn all_nodes_can_move_at_once() {
+    let mut cluster = Cluster::start().await;
+    let (mut client, credentials) = cluster.create_session().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    let mut disks = Vec::new();
+    for node in 1..=NODES {
+        disks.push((node, cluster.stop_node(node).await));
+    }
+    for (node, disk) in disks {
+        let move_away = |setup: &mut NodeSetup| {
+            setup.settings.member.raft = moved_address(node);
+            setup.settings.peers = (1..=NODES).map(|node| (node, moved_address(node))).collect();
+        };
+        cluster.try_start_node(node, disk, move_away).await.unwrap();
+    }
+    let mut client = cluster.resume(&credentials).await;
+    assert_eq!(client.call(2, memory::get("a")).await, value("1"));
+    cluster.wait_until_equal().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_address_can_be_taken_back() {
+    let mut cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    let node = cluster.follower(leader);
+    let disk = cluster.stop_node(node).await;
+    start_elsewhere(&mut cluster, node, disk).await;
+    // The node announces this address, but nothing reaches it there.
+    cluster.network.remove(&moved_address(node));
+    let address =
+        |cluster: &Cluster| cluster.hosts[&leader].group.consensus().members()[&node].raft.clone();
+    wait_until("the membership has the wrong address", || address(&cluster) == moved_address(node))
+        .await;
+    let disk = cluster.stop_node(node).await;
+    cluster.start_node(node, disk).await;
+    wait_until("the membership has the right one", || address(&cluster) != moved_address(node))
+        .await;
+    cluster.wait_until_equal().await;
+}
+
+/// Nodes that have joined know no peers, but the addresses in their token.
+#[tokio::test(start_paused = true)]
+async fn all_nodes_can_move_at_once_after_replacements() {
+    let mut cluster = Cluster::start_alone().await;
+    let mut tokens = BTreeMap::new();
+    for node in [2, 3] {
+        let token = cluster.invite(None).await;
+        tokens.insert(node, token.clone());
+        let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
+        cluster.try_start_node(node, MemoryDisk::new(), join).await.unwrap();
+    }
+    cluster.wait_for_members(&[1, 2, 3]).await;
+    let mut disks = Vec::new();
+    for node in 1..=NODES {
+        disks.push((node, cluster.stop_node(node).await));
+    }
+    for (node, disk) in disks {
+        let token = tokens.get(&node).map(|token| token.to_string().replace("10.0.0.", "10.0.9."));
+        let move_away = |setup: &mut NodeSetup| {
+            setup.settings.member.raft = moved_address(node);
+            setup.settings.peers = [(node, moved_address(node))].into();
+            setup.settings.join = token.map(|token| token.parse().unwrap());
+        };
+        cluster.try_start_node(node, disk, move_away).await.unwrap();
+    }
+    let (mut client, _) = cluster.create_session().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    cluster.wait_until_equal().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_gets_no_vote_until_it_has_the_data() {
+    let mut cluster = Cluster::start_alone().await;
+    let (mut client, _) = cluster.create_session().await;
+    let new = cluster.join(Some(1)).await;
+    // The node answers heartbeats, but its disk takes no entries.
+    let hours = Duration::from_secs(3600);
+    cluster.hosts[&new].driver.slow_disk(hours..=hours);
+    for request in 1..20 {
+        assert_eq!(client.call(request, set("a", "1")).await, done());
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    assert_eq!(cluster.hosts[&1].group.consensus().membership().voters.all(), [1].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removed_node_stops_although_it_has_no_entry() {
+    let mut cluster = Cluster::start().await;
+    let token = cluster.invite(None).await;
+    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token.clone());
+    cluster.try_start_node(4, MemoryDisk::new(), join).await.unwrap();
+    let disk = cluster.kill_node(4).await;
+    cluster.remove(4).await.unwrap();
+    cluster.wait_for_members(&[1, 2, 3]).await;
+    cluster.network.isolate(4);
+    cluster.try_start_node(4, disk, join).await.unwrap();
+    assert!(cluster.hosts[&4].group.consensus().members().is_empty());
+    cluster.network.heal();
+    let (fault, _) = cluster.fail_node(4).await;
+    assert!(fault.message.contains("removed"), "{fault}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drained_node_does_not_lead() {
+    let mut cluster = Cluster::start().await;
+    let drained = cluster.leader().await;
+    cluster.hosts[&drained].group.members().set_drained(true);
+    let leader = cluster.new_leader(drained).await;
+    let other = (1..=NODES).find(|node| ![drained, leader].contains(node)).unwrap();
+    // Leadership goes to the other node, also if the leader stops.
+    cluster.stop_node(leader).await;
+    wait_until("the node that is not drained leads", || cluster.hosts[&other].is_serving()).await;
+    let error = cluster.hosts[&other].group.members().make_leader(drained).await.unwrap_err();
+    assert_eq!(error.code(), "cannot-lead");
+    cluster.hosts[&drained].group.members().set_drained(false);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.hosts[&other].group.members().make_leader(drained).await.unwrap();
+    assert_eq!(cluster.leader().await, drained);
+}
+
+/// Anyone who may send such a message can depose the leader.
+#[tokio::test(start_paused = true)]
+async fn a_node_cannot_speak_for_another() {
+    let cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    let claimed = cluster.follower(leader);
+    let (leader, claimed) = (&cluster.hosts[&leader].group, &cluster.hosts[&claimed].group);
+    let term = || leader.consensus().status().term;
+    let old_term = term();
+    let heartbeat = AppendEntriesRequest {
+        vote: Vote::new_committed(old_term + 1000, claimed.local_node().name().node),
+        prev_log_id: None,
+        leader_commit: None,
+        entries: Vec::new(),
+    };
+    let envelope = claimed.local_node().envelope(leader.local_node().name(), Kind::Append);
+    let frame = envelope.encode(&rpc::encode_append(&heartbeat));
+    let remote = "10.0.0.9:50000".parse().unwrap();
+    let call = |node| leader.service().call(Caller::Node { node, remote }, frame.clone());
+
+    let refused = call(9).await.unwrap_err();
+    assert!(refused.reason.ends_with("the certificate is that of node 9"), "{refused}");
+    assert_eq!(term(), old_term);
+    call(envelope.from.node).await.unwrap();
+    wait_until("the message counts with the right certificate", || term() > old_term).await;
+}

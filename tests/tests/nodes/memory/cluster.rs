@@ -1,0 +1,240 @@
+//! Clusters of three nodes in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_core::query;
+use quorate_core::state::Fault;
+use quorate_gateway::client_socket::Caller;
+use quorate_node::StartError;
+use quorate_node::config::JoinToken;
+use quorate_protocol::v2::ServerMessage;
+use quorate_raft::types::NodeId;
+use quorate_storage::memory_disk::MemoryDisk;
+
+use super::{ClientConnection, Host, MemoryNetwork, NodeSetup, SessionCredentials, wait_until};
+
+/// Changes the setup of a node before each start.
+type Configure = Box<dyn Fn(NodeId, &mut NodeSetup)>;
+
+pub const NODES: NodeId = 3;
+
+pub struct Cluster {
+    /// The running nodes.
+    pub hosts: BTreeMap<NodeId, Host>,
+    pub network: MemoryNetwork,
+    /// Changes the setup of a node at each start.
+    configure: Configure,
+}
+
+impl Cluster {
+    /// Returns a cluster in which no node runs.
+    pub fn new(configure: impl Fn(NodeId, &mut NodeSetup) + 'static) -> Self {
+        let (hosts, network) = (BTreeMap::new(), MemoryNetwork::default());
+        Self { hosts, network, configure: Box::new(configure) }
+    }
+
+    /// Starts all nodes, and waits until they are ready.
+    pub async fn start() -> Self {
+        Self::start_with(|_, _| ()).await
+    }
+
+    /// Like [`Cluster::start`]. Each start of a node calls `configure`.
+    pub async fn start_with(configure: impl Fn(NodeId, &mut NodeSetup) + 'static) -> Self {
+        let mut cluster = Self::new(configure);
+        for node in 1..=NODES {
+            cluster.start_node(node, MemoryDisk::new()).await;
+        }
+        for host in cluster.hosts.values() {
+            host.ready().await;
+        }
+        // The membership plan is the last entry that a new cluster writes by itself.
+        wait_until("there is a membership plan", || {
+            let plan = |host: &Host| query::membership_plan(&*host.group.state().view());
+            cluster.hosts.values().all(|host| plan(host).unwrap().is_some())
+        })
+        .await;
+        cluster
+    }
+
+    pub async fn start_node(&mut self, node: NodeId, disk: MemoryDisk) {
+        self.try_start_node(node, disk, |_| ()).await.unwrap();
+    }
+
+    /// Starts a node. `change` applies only to this start.
+    pub async fn try_start_node(
+        &mut self,
+        node: NodeId,
+        disk: MemoryDisk,
+        change: impl FnOnce(&mut NodeSetup),
+    ) -> Result<(), StartError> {
+        let mut setup = NodeSetup::new(node, NODES, &disk, &self.network);
+        (self.configure)(node, &mut setup);
+        change(&mut setup);
+        let host = setup.start(disk, &self.network).await?;
+        self.hosts.insert(node, host);
+        Ok(())
+    }
+
+    pub async fn stop_node(&mut self, node: NodeId) -> MemoryDisk {
+        let host = self.hosts.remove(&node).unwrap();
+        self.network.remove(&host.address);
+        host.stop().await
+    }
+
+    /// Ends a node like `kill -9`.
+    pub async fn kill_node(&mut self, node: NodeId) -> MemoryDisk {
+        let host = self.hosts.remove(&node).unwrap();
+        self.network.remove(&host.address);
+        host.switch_off().await
+    }
+
+    /// Waits until a node fails, and stops it. Returns the fault and the disk.
+    pub async fn fail_node(&mut self, node: NodeId) -> (Fault, MemoryDisk) {
+        let host = self.hosts.remove(&node).unwrap();
+        let address = host.address.clone();
+        let failed = host.fail().await;
+        self.network.remove(&address);
+        failed
+    }
+
+    /// Invites a new node, and starts it with an empty disk. Returns its id.
+    pub async fn join(&mut self, replaces: Option<NodeId>) -> NodeId {
+        let token = self.invite(replaces).await;
+        let node = token.node;
+        let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
+        self.try_start_node(node, MemoryDisk::new(), join).await.unwrap();
+        node
+    }
+
+    /// Starts a cluster of node 1 alone.
+    pub async fn start_alone() -> Self {
+        let mut cluster = Self::new(|_, _| ());
+        let alone = |setup: &mut NodeSetup| setup.settings.peers.retain(|node, _| *node == 1);
+        cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
+        cluster.hosts[&1].ready().await;
+        cluster
+    }
+
+    /// Removes a node from the cluster. Returns the code of the refusal.
+    pub async fn remove(&self, node: NodeId) -> Result<(), String> {
+        loop {
+            let leader = self.leader().await;
+            let removed = self.hosts[&leader].group.members().remove(node).await;
+            match removed.map_err(|error| error.code().to_owned()) {
+                Err(code) if ["busy", "not-leader"].contains(&code.as_str()) => {}
+                result => return result,
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Returns a token for a new node.
+    pub async fn invite(&self, replaces: Option<NodeId>) -> JoinToken {
+        loop {
+            let leader = self.leader().await;
+            let invited = self.hosts[&leader].group.members().invite(replaces).await;
+            match invited {
+                Ok(invitation) => return invitation.join.parse().unwrap(),
+                // The cluster has just begun, or another node leads.
+                Err(error) => assert!(["busy", "not-leader"].contains(&error.code()), "{error:?}"),
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Waits until exactly these nodes vote, and there are no other members.
+    pub async fn wait_for_members(&self, voters: &[NodeId]) {
+        let expected: BTreeSet<NodeId> = voters.iter().copied().collect();
+        wait_until(&format!("the members are {voters:?}"), || {
+            let mut serving = self.hosts.values().filter(|host| host.is_serving());
+            serving.any(|host| {
+                let membership = host.group.consensus().membership();
+                let members: BTreeSet<NodeId> = membership.members.into_keys().collect();
+                !membership.voters.is_joint()
+                    && membership.voters.newest() == expected
+                    && members == expected
+            })
+        })
+        .await;
+    }
+
+    /// Waits for a leader that serves clients.
+    pub async fn leader(&self) -> NodeId {
+        self.leader_other_than(None).await
+    }
+
+    pub async fn new_leader(&self, old: NodeId) -> NodeId {
+        self.leader_other_than(Some(old)).await
+    }
+
+    async fn leader_other_than(&self, old: Option<NodeId>) -> NodeId {
+        let leader = || {
+            let mut hosts = self.hosts.iter();
+            hosts.find(|(node, host)| Some(**node) != old && host.is_serving())
+        };
+        wait_until("a leader serves", || leader().is_some()).await;
+        *leader().unwrap().0
+    }
+
+    /// Transfers leadership until `node` is the leader.
+    pub async fn make_leader(&self, node: NodeId) {
+        for _ in 0..50 {
+            let leader = self.leader().await;
+            if leader == node {
+                return;
+            }
+            self.hosts[&leader].group.consensus().transfer_leadership(node).await.unwrap();
+            // The old leader may serve for another moment.
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        panic!("node {node} never becomes leader");
+    }
+
+    pub fn follower(&self, leader: NodeId) -> NodeId {
+        *self.hosts.keys().find(|node| **node != leader).unwrap()
+    }
+
+    /// Waits for a leader, and connects to it.
+    pub async fn connect(&self) -> ClientConnection {
+        self.connect_with(None).await
+    }
+
+    /// Connects to the leader as a client with a key.
+    pub async fn connect_as(&self, caller: Caller) -> ClientConnection {
+        self.connect_with(Some(caller)).await
+    }
+
+    pub async fn connect_with(&self, caller: Option<Caller>) -> ClientConnection {
+        let leader = self.leader().await;
+        self.hosts[&leader].clients.connect_as(caller).await
+    }
+
+    /// Creates a session with a timeout of one hour.
+    pub async fn create_session(&self) -> (ClientConnection, SessionCredentials) {
+        let mut client = self.connect().await;
+        let credentials = client.create_with([1; 16], 3_600_000).await;
+        (client, credentials)
+    }
+
+    /// Continues a session at the leader, even if the leader changes.
+    pub async fn resume(&self, credentials: &SessionCredentials) -> ClientConnection {
+        for _ in 0..100 {
+            let mut client = self.connect().await;
+            if let ServerMessage::SessionContinued { .. } = client.try_resume(credentials).await {
+                return client;
+            }
+        }
+        panic!("no leader continues the session");
+    }
+
+    /// Waits until all running nodes have the same data.
+    pub async fn wait_until_equal(&self) {
+        wait_until("all nodes have the same data", || {
+            let mut states = self.hosts.values().map(Host::state);
+            let first = states.next().unwrap();
+            states.all(|state| state == first)
+        })
+        .await;
+    }
+}

@@ -1,0 +1,250 @@
+//! Nodes without sockets and files. Disks and network are in memory, and the clock advances only
+//! when all tasks wait.
+#![allow(unreachable_pub, reason = "modules of a test")]
+
+mod client;
+mod cluster;
+mod faults;
+mod network;
+mod start;
+pub mod steps;
+pub mod version_1;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use quorate_core::limits::Limits;
+use quorate_core::state::Fault;
+use quorate_engine::Engine;
+use quorate_gateway::SessionStatus;
+use quorate_gateway::genesis::Genesis;
+use quorate_node::modules::ModuleLog;
+use quorate_node::{Environment, RaftGroup, Settings, StartError};
+use quorate_protocol::v2::Outcome;
+use quorate_raft::runtime::seed_thread;
+use quorate_raft::types::NodeId;
+use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::Metrics;
+use quorate_storage::memory_disk::MemoryDisk;
+pub use quorate_tests::kv::{delete, get, notification, set, watch};
+use quorate_tests::tally::Tally;
+use tokio::sync::mpsc;
+
+pub use client::{ClientConnection, SessionCredentials, nonce};
+use client::{ClientPort, MemoryClientSocket};
+pub use cluster::{Cluster, NODES};
+use faults::FaultyModules;
+pub use faults::ModuleFaults;
+pub use network::MemoryNetwork;
+pub use start::{admin_address, client_endpoint, node_name};
+
+pub const KV: &[u8] = include_bytes!("../../../../modules/prebuilt/kv.wasm");
+
+/// Longest time to wait, in virtual time.
+const DEADLINE: Duration = Duration::from_secs(600);
+const WALL_US: u64 = 1_700_000_000_000_000;
+
+/// Settings and environment of a node. Tests may change them before the node starts.
+pub struct NodeSetup {
+    pub settings: Settings,
+    pub environment: Environment,
+    clients: ClientPort,
+}
+
+impl NodeSetup {
+    fn new(node: NodeId, nodes: NodeId, disk: &MemoryDisk, network: &MemoryNetwork) -> Self {
+        // Each start needs another seed, because an emptied data directory gets a new random
+        // identity.
+        static STARTS: AtomicU64 = AtomicU64::new(0);
+        let driver = Driver::simulation(STARTS.fetch_add(1, Ordering::Relaxed), WALL_US);
+        seed_thread(7);
+        let mut settings = start::settings(node, nodes);
+        settings.gateway.accepts_version_1 = true;
+        let socket = Arc::new(MemoryClientSocket::default());
+        let (events, received_events) = mpsc::channel(1024);
+        let (engine, module_log) = shared_engine();
+        let environment = Environment {
+            driver,
+            disk: Arc::new(disk.clone()),
+            transport: Arc::new(network.of(node)),
+            client_socket: socket.clone(),
+            client_events: received_events,
+            engine: engine.clone(),
+            modules: engine,
+            genesis: Arc::new(Genesis::new(limits(), KV.to_vec())),
+            metrics: Arc::new(Metrics::new()),
+            apply_status: Arc::default(),
+            module_log,
+        };
+        Self { settings, environment, clients: ClientPort::new(socket, events) }
+    }
+
+    /// Makes the modules of this node fail.
+    pub fn inject(&mut self, faults: &Arc<ModuleFaults>) {
+        let modules = Arc::clone(&self.environment.modules);
+        self.environment.modules = Arc::new(FaultyModules { modules, faults: Arc::clone(faults) });
+    }
+
+    /// Uses version 1 of the module tally as the first module. The node gets its own engine and
+    /// module log.
+    pub fn use_tally(&mut self) {
+        let (engine, module_log) = engine(self.environment.driver.clone());
+        let module = Tally::new(1, 1).wasm();
+        self.environment.module_log = module_log;
+        self.environment.modules = engine.clone();
+        self.environment.engine = engine;
+        self.environment.genesis = Arc::new(Genesis::new(limits(), module));
+    }
+
+    async fn start(self, disk: MemoryDisk, network: &MemoryNetwork) -> Result<Host, StartError> {
+        let Self { settings, environment, clients } = self;
+        let address = settings.member.raft.clone();
+        let metrics = Arc::clone(&environment.metrics);
+        let driver = environment.driver.clone();
+        match start::start(settings, environment).await {
+            Ok(group) => {
+                network.serve(&address, group.service(), driver.clone());
+                Ok(Host { group, address, disk, metrics, driver, clients })
+            }
+            Err(error) => {
+                // Closes the files, like the end of a process.
+                driver.switch_off().await;
+                Err(error)
+            }
+        }
+    }
+}
+
+fn engine(driver: Driver) -> (Arc<Engine>, ModuleLog) {
+    let log = ModuleLog::new(driver);
+    let engine = Engine::new(quorate_engine::Config::default()).unwrap();
+    (Arc::new(engine.with_diagnostics(Arc::new(log.clone()))), log)
+}
+
+/// Returns an engine for all tests, so that the module kv is compiled only once.
+fn shared_engine() -> (Arc<Engine>, ModuleLog) {
+    static ENGINE: OnceLock<(Arc<Engine>, ModuleLog)> = OnceLock::new();
+    ENGINE.get_or_init(|| engine(Driver::simulation(0, WALL_US))).clone()
+}
+
+pub fn limits() -> Limits {
+    Limits { session_timeout_ms: 10_000, session_timeout_min_ms: 1_000, ..Limits::default() }
+}
+
+/// A running node.
+pub struct Host {
+    pub group: RaftGroup,
+    /// Address for other nodes.
+    pub address: String,
+    pub disk: MemoryDisk,
+    pub metrics: Arc<Metrics>,
+    pub driver: Driver,
+    clients: ClientPort,
+}
+
+impl Host {
+    /// Starts a cluster of one node, and waits until it serves.
+    pub async fn start(disk: MemoryDisk) -> Self {
+        Self::start_with(disk, |_| ()).await.unwrap()
+    }
+
+    /// Like [`Host::start`], with changes to the setup.
+    pub async fn start_with(
+        disk: MemoryDisk,
+        change: impl FnOnce(&mut NodeSetup),
+    ) -> Result<Self, StartError> {
+        let network = MemoryNetwork::default();
+        let mut setup = NodeSetup::new(1, 1, &disk, &network);
+        change(&mut setup);
+        let host = setup.start(disk, &network).await?;
+        host.ready().await;
+        Ok(host)
+    }
+
+    pub async fn ready(&self) {
+        let ready = tokio::time::timeout(DEADLINE, self.group.ready());
+        ready.await.expect("the node becomes ready");
+    }
+
+    /// Returns the index of the last applied entry, and the state hash.
+    pub fn state(&self) -> (u64, [u8; 32]) {
+        let view = self.group.state().view();
+        (view.applied_index(), quorate_core::query::meta(&*view).unwrap().hash)
+    }
+
+    /// Ends the node like `kill -9`. The disk keeps writes that were not synced.
+    pub async fn switch_off(self) -> MemoryDisk {
+        self.driver.switch_off().await;
+        self.disk
+    }
+
+    pub async fn stop(self) -> MemoryDisk {
+        self.group.stop().await.unwrap();
+        self.disk
+    }
+
+    /// Waits until the node fails, and stops it. Returns the fault and the disk.
+    pub async fn fail(self) -> (Fault, MemoryDisk) {
+        let ending = async {
+            self.group.failure().ready_to_exit().await;
+            self.group.stop().await
+        };
+        let ended = tokio::time::timeout(DEADLINE, ending).await;
+        let fault = ended.expect("the node fails and stops").unwrap_err();
+        (fault, self.disk)
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.group.failure().get().is_some()
+    }
+
+    /// Returns true if the node is a leader that serves clients.
+    pub fn is_serving(&self) -> bool {
+        self.group.gateway().is_serving()
+    }
+
+    pub async fn connect(&self) -> ClientConnection {
+        self.clients.connect().await
+    }
+
+    /// Returns the index of the first entry in the log.
+    pub fn first_entry(&self) -> u64 {
+        self.group.log().bounds().first
+    }
+
+    /// Returns the index of the last entry in the log.
+    pub fn last_entry(&self) -> u64 {
+        self.group.consensus().status().last_log_index.unwrap()
+    }
+
+    pub async fn sessions(&self) -> Vec<SessionStatus> {
+        self.group.gateway().sessions().await
+    }
+}
+
+/// Returns the payload of a response of the module kv.
+pub fn found(value: &str) -> Vec<u8> {
+    quorate_tests::kv::value(Some(value))
+}
+
+/// Returns the outcome of a command that reads a key.
+pub fn value(value: &str) -> Outcome {
+    Outcome::Success { payload: found(value) }
+}
+
+/// Returns the outcome of a command without a response.
+pub fn done() -> Outcome {
+    Outcome::Success { payload: Vec::new() }
+}
+
+/// Waits for `condition`. Panics with the text `why` after the deadline.
+pub async fn wait_until(why: &str, mut condition: impl FnMut() -> bool) {
+    let waiting = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let waited = tokio::time::timeout(DEADLINE, waiting).await;
+    waited.unwrap_or_else(|_| panic!("never happened: {why}"));
+}

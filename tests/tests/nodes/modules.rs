@@ -1,0 +1,469 @@
+//! Modules that are uploaded, activated and rolled back while the cluster serves.
+
+use crate::memory;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use memory::{ClientConnection, Cluster, Host, admin_address, wait_until};
+use quorate_core::entry::Operation;
+use quorate_core::module::{
+    Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
+};
+use quorate_core::state::{Fault, Order, StateView as _, Visit};
+use quorate_core::{keys, query, stored_modules};
+use quorate_node::modules::{
+    ActivatedModule, ActivationOutcome, ActivationRequest, Error, LogLine, Mode, ModuleLogEvent,
+    ModuleManager, Quorum,
+};
+use quorate_protocol::v2::Outcome;
+use quorate_raft::NotLeader;
+use quorate_raft::rpc::{Kind, Readiness};
+use quorate_tests::tally::{PANICS, REFUSES, Tally, counted};
+
+/// Starts a cluster with version 1 of the module tally.
+pub(crate) async fn tally_cluster() -> Cluster {
+    Cluster::start_with(|_, setup| setup.use_tally()).await
+}
+
+pub(crate) async fn leader(cluster: &Cluster) -> &Host {
+    &cluster.hosts[&cluster.leader().await]
+}
+
+pub(crate) async fn at_leader(cluster: &Cluster) -> ModuleManager {
+    leader(cluster).await.group.modules().clone()
+}
+
+pub(crate) fn request(hash: ModuleHash) -> ActivationRequest {
+    ActivationRequest {
+        hash,
+        mode: Mode::Auto,
+        expected: None,
+        quorum: Quorum::All,
+        wait: Duration::from_secs(60),
+        argument: Vec::new(),
+    }
+}
+
+pub(crate) async fn deploy(
+    manager: &ModuleManager,
+    module: &Tally,
+) -> Result<ActivatedModule, Error> {
+    let uploaded = manager.upload(module.wasm()).await?;
+    manager.activate(&request(uploaded.hash)).await
+}
+
+pub(crate) fn hash(module: &Tally) -> ModuleHash {
+    stored_modules::hash_of(&module.wasm())
+}
+
+pub(crate) fn active_module(host: &Host) -> ModuleHash {
+    let view = host.group.state().view();
+    query::active_module(&*view).unwrap().unwrap().hash
+}
+
+/// Waits until all nodes have compiled a module.
+pub(crate) async fn wait_until_ready(cluster: &Cluster, module: ModuleHash) {
+    wait_until("all nodes have compiled the module", || {
+        let mut hosts = cluster.hosts.values();
+        hosts.all(|host| host.group.modules().loader().is_ready(module))
+    })
+    .await;
+}
+
+pub(crate) fn success(version: u8, count: u64) -> Outcome {
+    Outcome::Success { payload: counted(version, count) }
+}
+
+/// A client that counts names.
+struct Counter {
+    client: ClientConnection,
+    next: u64,
+}
+
+impl Counter {
+    async fn start(cluster: &Cluster) -> Self {
+        let (client, _) = cluster.create_session().await;
+        Self { client, next: 1 }
+    }
+
+    async fn count(&mut self, name: &str) -> Outcome {
+        let outcome = self.client.call(self.next, name.as_bytes().to_vec()).await;
+        self.next += 1;
+        outcome
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_can_wait_for_the_module_that_the_leader_has_activated() {
+    let cluster = tally_cluster().await;
+    let follower = &cluster.hosts[&cluster.follower(cluster.leader().await)];
+    let activated = deploy(&at_leader(&cluster).await, &Tally::second()).await.unwrap();
+    assert_ne!(active_module(follower), activated.hash);
+    follower.group.apply_status().wait_for_activation().await;
+    assert_eq!(active_module(follower), activated.hash);
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_nodes_activate_a_compiled_module_at_the_same_index() {
+    let cluster = tally_cluster().await;
+    let mut counter = Counter::start(&cluster).await;
+    assert_eq!(counter.count("a").await, success(1, 1));
+    let manager = at_leader(&cluster).await;
+    let second = Tally::second();
+    let uploaded = manager.upload(second.wasm()).await.unwrap();
+    assert_eq!((uploaded.chunks, uploaded.stored), (1, 1));
+    assert_eq!(uploaded.manifest.version, "2.0.0");
+    // Nodes compile an uploaded module without a request.
+    wait_until_ready(&cluster, uploaded.hash).await;
+    assert_eq!(counter.count("a").await, success(1, 2));
+    let activated = manager.activate(&request(uploaded.hash)).await.unwrap();
+    assert_eq!((activated.hash, activated.outcome), (uploaded.hash, ActivationOutcome::Activated));
+    assert_eq!(counter.count("a").await, success(2, 3));
+    cluster.wait_until_equal().await;
+    for host in cluster.hosts.values() {
+        let view = host.group.state().view();
+        let active = query::active_module(&*view).unwrap().unwrap();
+        assert_eq!((active.hash, active.index), (uploaded.hash, activated.index));
+    }
+
+    // A repeated deployment proposes nothing.
+    let before = leader(&cluster).await.last_entry();
+    let repeated = deploy(&manager, &second).await.unwrap();
+    let expected = (activated.index, ActivationOutcome::AlreadyActive);
+    assert_eq!((repeated.index, repeated.outcome), expected);
+    assert_eq!(leader(&cluster).await.last_entry(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_activation_is_not_proposed() {
+    let cluster = tally_cluster().await;
+    let mut counter = Counter::start(&cluster).await;
+    counter.count("a").await;
+    let manager = at_leader(&cluster).await;
+    let other_name = Tally { name: "other", ..Tally::new(9, 1) };
+    let other_state = Tally::new(3, 3);
+    for module in [&other_name, &other_state] {
+        manager.upload(module.wasm()).await.unwrap();
+    }
+    let before = leader(&cluster).await.last_entry();
+    let error = manager.activate(&request(hash(&other_name))).await.unwrap_err();
+    assert_eq!(error.code(), "module-name");
+    let install = ActivationRequest { mode: Mode::Install, ..request(hash(&other_name)) };
+    assert_eq!(manager.activate(&install).await.unwrap_err().code(), "module-not-empty");
+    let error = manager.activate(&request(hash(&other_state))).await.unwrap_err();
+    let Error::NoMigration { from, to, .. } = error else {
+        panic!("{error}");
+    };
+    assert_eq!((from, to), (1, 3));
+    let unknown = ModuleHash([9; 32]);
+    let error = manager.activate(&request(unknown)).await.unwrap_err();
+    assert_eq!(error, Error::Unknown(unknown));
+    let error = manager.upload(b"\0asm\x01\0\0\0".to_vec()).await.unwrap_err();
+    assert_eq!(error.code(), "module-rejected");
+    let expected = Some(hash(&other_name));
+    let late = ActivationRequest { expected, ..request(hash(&other_state)) };
+    let error = manager.activate(&late).await.unwrap_err();
+    assert_eq!(error, Error::Superseded { active: hash(&Tally::new(1, 1)) });
+    assert_eq!(leader(&cluster).await.last_entry(), before);
+    assert_eq!(counter.count("a").await, success(1, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_names_the_leader_to_operators() {
+    let cluster = tally_cluster().await;
+    let leader = cluster.leader().await;
+    let follower = &cluster.hosts[&cluster.follower(leader)];
+    let error = deploy(follower.group.modules(), &Tally::second()).await.unwrap_err();
+    let named = NotLeader { leader: Some(leader), admin: Some(admin_address(leader)) };
+    assert_eq!(error, Error::NotLeader(named));
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_module_needs_an_empty_store_or_deletes_the_data() {
+    let cluster = tally_cluster().await;
+    let manager = at_leader(&cluster).await;
+    let other = |version, name| Tally { name, ..Tally::new(version, 4) };
+    deploy(&manager, &other(4, "other")).await.unwrap();
+    let mut counter = Counter::start(&cluster).await;
+    assert_eq!(counter.count("a").await, success(4, 1));
+    let next = other(5, "third");
+    let error = deploy(&manager, &next).await.unwrap_err();
+    assert_eq!(error.code(), "module-name");
+    assert_eq!(counter.count("a").await, success(4, 2));
+    let reinstall = ActivationRequest { mode: Mode::Reinstall, ..request(hash(&next)) };
+    manager.activate(&reinstall).await.unwrap();
+    assert_eq!(counter.count("a").await, success(5, 1));
+    cluster.wait_until_equal().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_of_two_concurrent_activations_succeeds() {
+    let cluster = tally_cluster().await;
+    let manager = at_leader(&cluster).await;
+    let modules = [Tally::new(2, 1), Tally::new(3, 1)];
+    for module in &modules {
+        manager.upload(module.wasm()).await.unwrap();
+    }
+    let expected = Some(hash(&Tally::new(1, 1)));
+    let [first, second] =
+        modules.each_ref().map(|module| ActivationRequest { expected, ..request(hash(module)) });
+    let results = tokio::join!(manager.activate(&first), manager.activate(&second));
+    let (activated, error) = match results {
+        (Ok(activated), Err(error)) | (Err(error), Ok(activated)) => (activated.hash, error),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(error, Error::Superseded { active: activated });
+    cluster.wait_until_equal().await;
+    for host in cluster.hosts.values() {
+        assert_eq!(active_module(host), activated);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_leader_continues_an_upload() {
+    let mut cluster = tally_cluster().await;
+    let leader = cluster.leader().await;
+    let manager = cluster.hosts[&leader].group.modules().clone();
+    let module = Tally { padding: 900 << 10, ..Tally::second() };
+    for host in cluster.hosts.values() {
+        // With slow disks, each chunk gets its own log entry.
+        host.driver.slow_disk(Duration::ZERO..=Duration::from_millis(100));
+    }
+    let uploading = manager.upload(module.wasm());
+    let interrupting = async {
+        wait_until("two chunks are stored", || {
+            let view = cluster.hosts[&leader].group.state().view();
+            let record = stored_modules::module(&*view, hash(&module)).unwrap();
+            record.is_some_and(|record| record.present >= 2)
+        })
+        .await;
+        cluster.network.isolate(leader);
+        cluster.new_leader(leader).await;
+        cluster.network.heal();
+    };
+    let (interrupted, ()) = tokio::join!(uploading, interrupting);
+    let error = interrupted.unwrap_err();
+    assert!(matches!(error, Error::OutcomeUnknown | Error::NotLeader(_)), "{error}");
+    let disk = cluster.stop_node(leader).await;
+    let uploaded = at_leader(&cluster).await.upload(module.wasm()).await.unwrap();
+    assert_eq!(uploaded.chunks, 4);
+    assert!((1..=2).contains(&uploaded.stored), "{uploaded:?}");
+    cluster.start_node(leader, disk).await;
+    at_leader(&cluster).await.activate(&request(uploaded.hash)).await.unwrap();
+    cluster.wait_until_equal().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn activation_needs_all_nodes_unless_a_majority_is_requested() {
+    let mut cluster = tally_cluster().await;
+    let mut counter = Counter::start(&cluster).await;
+    counter.count("a").await;
+    let follower = cluster.follower(cluster.leader().await);
+    let disk = cluster.stop_node(follower).await;
+    let manager = at_leader(&cluster).await;
+    let second = manager.upload(Tally::second().wasm()).await.unwrap().hash;
+    let before = leader(&cluster).await.last_entry();
+    let error = manager.activate(&request(second)).await.unwrap_err();
+    let Error::NotReady(nodes) = &error else {
+        panic!("{error}");
+    };
+    assert_eq!(nodes.len(), 1);
+    assert_eq!(nodes[0].node, follower);
+    assert!(error.to_string().contains(&format!("node {follower} does not answer")));
+    assert_eq!(leader(&cluster).await.last_entry(), before, "an entry was proposed");
+
+    let by_majority = ActivationRequest { quorum: Quorum::Majority, ..request(second) };
+    manager.activate(&by_majority).await.unwrap();
+    assert_eq!(counter.count("a").await, success(2, 2));
+    // The follower compiles the module when it applies the activation.
+    cluster.start_node(follower, disk).await;
+    cluster.wait_until_equal().await;
+    assert_eq!(active_module(&cluster.hosts[&follower]), second);
+}
+
+#[tokio::test(start_paused = true)]
+async fn module_that_one_node_rejects_is_not_activated() {
+    let mut cluster = tally_cluster().await;
+    let follower = cluster.follower(cluster.leader().await);
+    let disk = cluster.stop_node(follower).await;
+    let started = cluster.try_start_node(follower, disk, |setup| {
+        let modules = Arc::clone(&setup.environment.modules);
+        setup.environment.modules = Arc::new(StrictModules(modules));
+    });
+    started.await.unwrap();
+    let error = deploy(&at_leader(&cluster).await, &Tally::second()).await.unwrap_err();
+    let Error::NodeRejects { node, code, .. } = &error else {
+        panic!("{error}");
+    };
+    assert_eq!((*node, &**code), (follower, "module-strict"));
+    assert_eq!(active_module(leader(&cluster).await), hash(&Tally::new(1, 1)));
+}
+
+/// Rejects version 2 of the module, like a release with other rules.
+#[derive(Debug)]
+struct StrictModules(Arc<dyn Modules>);
+
+impl Modules for StrictModules {
+    fn load(
+        &self,
+        hash: ModuleHash,
+        code: &[u8],
+        limits: &ModuleLimits,
+    ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
+        if code == Tally::second().wasm() {
+            let detail = "not allowed".to_owned();
+            return Ok(Err(ModuleRejection { code: "module-strict", detail }));
+        }
+        self.0.load(hash, code, limits)
+    }
+
+    fn is_loaded(&self, hash: ModuleHash) -> bool {
+        self.0.is_loaded(hash)
+    }
+
+    fn level_max(&self) -> u32 {
+        self.0.level_max()
+    }
+
+    fn instantiate(
+        &self,
+        hash: ModuleHash,
+        limits: &ModuleLimits,
+    ) -> Result<Box<dyn Instance>, Fault> {
+        self.0.instantiate(hash, limits)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn upload_replaces_wrong_chunks() {
+    let cluster = tally_cluster().await;
+    let second = Tally::second();
+    let wrong = Operation::ModuleChunk {
+        hash: hash(&second),
+        number: 0,
+        total: 1,
+        bytes: b"something else".to_vec(),
+    };
+    leader(&cluster).await.group.gateway().propose(wrong).await.unwrap();
+    deploy(&at_leader(&cluster).await, &second).await.unwrap();
+    assert_eq!(active_module(leader(&cluster).await), hash(&second));
+}
+
+#[tokio::test(start_paused = true)]
+async fn activation_waits_while_readiness_calls_are_lost() {
+    let cluster = tally_cluster().await;
+    let manager = at_leader(&cluster).await;
+    let second = manager.upload(Tally::second().wasm()).await.unwrap().hash;
+    cluster.network.lose_calls(Some(Kind::ModuleReady));
+    let request = request(second);
+    let healing = async {
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(active_module(leader(&cluster).await), hash(&Tally::new(1, 1)));
+        cluster.network.lose_calls(None);
+    };
+    let (activated, ()) = tokio::join!(manager.activate(&request), healing);
+    activated.unwrap();
+    let loader = manager.loader();
+    assert_eq!(loader.readiness(second), Readiness::Ready);
+    assert_eq!(loader.readiness(ModuleHash([3; 32])), Readiness::Absent);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rollback_uses_the_available_migration() {
+    let cluster = tally_cluster().await;
+    let mut counter = Counter::start(&cluster).await;
+    let manager = at_leader(&cluster).await;
+    let one = Tally::new(1, 1);
+    counter.count("a").await;
+    // Equal state versions need no migration.
+    deploy(&manager, &Tally::new(6, 1)).await.unwrap();
+    assert_eq!(counter.count("a").await, success(6, 2));
+    let view = leader(&cluster).await.group.state().view();
+    let previous =
+        stored_modules::previously_active_module(&stored_modules::activations(&*view).unwrap());
+    assert_eq!(previous, Some(hash(&one)));
+    manager.activate(&request(hash(&one))).await.unwrap();
+    assert_eq!(counter.count("a").await, success(1, 3));
+    // The active module can migrate to the old state version.
+    deploy(&manager, &Tally::second()).await.unwrap();
+    assert_eq!(counter.count("a").await, success(2, 4));
+    manager.activate(&request(hash(&one))).await.unwrap();
+    assert_eq!(counter.count("a").await, success(1, 5));
+    // Neither module has a migration.
+    let without_migration = Tally { version: 7, migrates_down_to: Vec::new(), ..Tally::second() };
+    deploy(&manager, &without_migration).await.unwrap();
+    let before = leader(&cluster).await.last_entry();
+    let error = manager.activate(&request(hash(&one))).await.unwrap_err();
+    assert_eq!(error.code(), "module-state-version");
+    assert_eq!(leader(&cluster).await.last_entry(), before);
+    // The next module can migrate from the newer state version.
+    let with_migration = Tally { version: 8, migrates_from: vec![2], ..one };
+    deploy(&manager, &with_migration).await.unwrap();
+    assert_eq!(counter.count("a").await, success(8, 6));
+    cluster.wait_until_equal().await;
+}
+
+/// Returns all data of a node, except for the record that each entry changes.
+fn data(host: &Host) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let view = host.group.state().view();
+    let mut data = Vec::new();
+    view.scan(&[], None, Order::Ascending, &mut |key, value| {
+        if key != keys::META {
+            data.push((key.to_vec(), value.to_vec()));
+        }
+        Visit::More
+    })
+    .unwrap();
+    data
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_rollback_changes_no_data_and_tells_the_reason() {
+    let one = Tally::new(1, 1);
+    for (migrate_down, reason) in [
+        (PANICS, "panicked at src/tally.rs:17: it does not fit"),
+        ("(unreachable)", "trapped: wasm-trap"),
+        (REFUSES, "answered error 7: cannot be moved"),
+    ] {
+        let cluster = tally_cluster().await;
+        let mut counter = Counter::start(&cluster).await;
+        assert_eq!(counter.count("a").await, success(1, 1));
+        let manager = at_leader(&cluster).await;
+        let active = Tally { migrate_down, ..Tally::second() };
+        deploy(&manager, &active).await.unwrap();
+        assert_eq!(counter.count("a").await, success(2, 2));
+        cluster.wait_until_equal().await;
+        let before: Vec<_> = cluster.hosts.values().map(data).collect();
+        let error = manager.activate(&request(hash(&one))).await.unwrap_err();
+        assert_eq!(error.code(), "module-migration-failed", "{error}");
+        assert!(error.to_string().contains(reason), "{error}");
+        cluster.wait_until_equal().await;
+        let after: Vec<_> = cluster.hosts.values().map(data).collect();
+        assert_eq!(after, before);
+        for host in cluster.hosts.values() {
+            assert_eq!(active_module(host), hash(&active));
+            // Each node has logged the failure. The lines come from the active module.
+            let failed = host.group.modules().module_log().failed_activations();
+            assert_eq!(failed.len(), 1);
+            assert_eq!(failed[0].module, hash(&one));
+            let lines = &failed[0].lines;
+            assert!(lines.iter().all(|line| line.module == hash(&active)), "{failed:?}");
+            let is_panic = |line: &LogLine| {
+                matches!(&line.event, ModuleLogEvent::Panicked { file, line: 17, .. }
+                    if file == "src/tally.rs")
+            };
+            assert_eq!(lines.iter().any(is_panic), migrate_down == PANICS, "{failed:?}");
+        }
+        assert_eq!(counter.count("a").await, success(2, 3));
+        let metrics = leader(&cluster).await.metrics.encode();
+        let counted = r#"quorate_module_activations_total{outcome="module-migration-failed"} 1"#;
+        assert!(metrics.contains(counted), "{metrics}");
+        // A repaired module can be rolled back.
+        let repaired = Tally { version: 3, migrate_down: "", ..active };
+        deploy(&manager, &repaired).await.unwrap();
+        manager.activate(&request(hash(&one))).await.unwrap();
+        assert_eq!(counter.count("a").await, success(1, 4));
+        cluster.wait_until_equal().await;
+    }
+}

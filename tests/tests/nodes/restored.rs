@@ -1,0 +1,89 @@
+//! Nodes that start with a copy of a data directory.
+
+use crate::memory;
+
+use std::time::Duration;
+
+use memory::{ClientConnection, Cluster, NODES, done, set, wait_until};
+use quorate_node::StartError;
+use quorate_storage::memory_disk::MemoryDisk;
+
+/// Without this check, the copy and another node could elect a leader without the vote of the
+/// original.
+#[tokio::test(start_paused = true)]
+async fn copy_does_not_start_while_its_node_runs() {
+    let mut cluster = Cluster::start().await;
+    let disk = cluster.stop_node(3).await;
+    let copy = disk.copy();
+    cluster.start_node(3, disk).await;
+    let error = cluster.try_start_node(3, copy, |_| ()).await.unwrap_err();
+    assert!(matches!(error, StartError::RunsElsewhere { node: 3, .. }), "{error}");
+}
+
+/// A stopped node with an old copy of its disk. The node acknowledged more entries after the copy.
+struct OldCopy {
+    cluster: Cluster,
+    client: ClientConnection,
+    node: u64,
+    old: MemoryDisk,
+    newest: MemoryDisk,
+}
+
+impl OldCopy {
+    async fn create() -> Self {
+        let mut cluster = Cluster::start().await;
+        let leader = cluster.leader().await;
+        let node = 1 + leader % NODES;
+        let (mut client, _) = cluster.create_session().await;
+        assert_eq!(client.call(1, set("a", "1")).await, done());
+        cluster.wait_until_equal().await;
+        let disk = cluster.stop_node(node).await;
+        let old = disk.copy();
+        cluster.start_node(node, disk).await;
+        assert_eq!(client.call(2, set("a", "2")).await, done());
+        cluster.wait_until_equal().await;
+        // The node may have applied the entry before its acknowledgement arrives.
+        wait_until("the leader gets the acknowledgement", || {
+            let status = cluster.hosts[&leader].group.consensus().status();
+            status.replicated.get(&node) == Some(&status.last_log_index)
+        })
+        .await;
+        let newest = cluster.stop_node(node).await;
+        Self { cluster, client, node, old, newest }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_copy_is_refused_if_another_node_knows_the_missing_entries() {
+    let OldCopy { mut cluster, mut client, node, old, newest } = OldCopy::create().await;
+    let error = cluster.try_start_node(node, old, |_| ()).await.unwrap_err();
+    assert!(matches!(error, StartError::OlderCopy { .. }), "{error}");
+    assert_eq!(client.call(3, set("a", "3")).await, done());
+    cluster.start_node(node, newest).await;
+    cluster.wait_until_equal().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_copy_that_started_alone_gets_no_entries() {
+    let OldCopy { mut cluster, mut client, node, old, .. } = OldCopy::create().await;
+    cluster.network.isolate(node);
+    cluster.start_node(node, old).await;
+    let before = cluster.hosts[&node].state();
+    cluster.network.heal();
+    for request in 3..20 {
+        assert_eq!(client.call(request, set("a", "3")).await, done());
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(cluster.hosts[&node].state(), before);
+    let mut others = cluster.hosts.iter().filter(|(id, _)| **id != node);
+    assert!(others.all(|(_, host)| !host.has_failed()));
+}
+
+/// The hint for an older copy is to start the newest data directory, which would run the node twice.
+#[tokio::test(start_paused = true)]
+async fn older_copy_learns_that_its_node_runs() {
+    let OldCopy { mut cluster, node, old, newest, .. } = OldCopy::create().await;
+    cluster.start_node(node, newest).await;
+    let error = cluster.try_start_node(node, old, |_| ()).await.unwrap_err();
+    assert!(matches!(error, StartError::RunsElsewhere { .. }), "{error}");
+}
