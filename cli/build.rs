@@ -1,8 +1,7 @@
-//! Embeds the files that `quorate new` writes: the sources of the SDK, and a template for each
-//! module that ships with Quorate.
+//! Embeds the files that `quorate new` writes: the sources of the SDK, and the templates.
 //!
-//! A template contains the sources and tests of the module itself, so there is no second copy. Its
-//! manifest has the versions of this workspace.
+//! A template is a crate in `modules/`, so the workspace compiles and tests it. Its manifest has the versions of
+//! this workspace.
 
 #[path = "build/lock.rs"]
 mod lock;
@@ -23,109 +22,70 @@ use manifest::Workspace;
 const SDK: [&str; 3] = ["guest-sdk", "sim", "client"];
 
 struct TemplateSource {
-    /// Name of the template, and directory in `modules/`.
+    /// Name of the template and of its module.
     name: &'static str,
+    /// Directory in `modules/`. The built-in `kv` and `work-queue` must keep their payloads and their old data,
+    /// which a new module does not need, so their templates are crates of their own.
+    directory: &'static str,
     /// Description for the manifest of the new crate.
     description: &'static str,
-    /// Examples of a command and a query, as JSON.
-    call: &'static str,
-    query: &'static str,
-    program: ClientProgram,
-    /// Tests that need other parts of this repository, or many dependencies.
-    excluded_files: &'static [&'static str],
-    /// Dependencies of these tests.
-    excluded_dependencies: &'static [&'static str],
-}
-
-/// The same examples in Rust, for the client program.
-struct ClientProgram {
-    /// Types that the program uses, besides the module's own type.
-    types: &'static str,
+    /// Examples of a command and a query.
+    json: [&'static str; 2],
     /// Type of the module.
     module: &'static str,
-    command: &'static str,
-    query: &'static str,
+    /// The same examples in Rust, for the client program.
+    methods: [&'static str; 2],
 }
 
-const TEMPLATES: [TemplateSource; 5] = [
+const TEMPLATES: [TemplateSource; 6] = [
     TemplateSource {
         name: "counter",
+        directory: "counter",
         description: "A counter",
-        call: r#"{"add":5}"#,
-        query: "null",
-        program: ClientProgram {
-            types: "Command",
-            module: "Counter",
-            command: "Command::Add(5)",
-            query: "()",
-        },
-        excluded_files: &[],
-        excluded_dependencies: &[],
+        json: [r#"{"add":5}"#, "null"],
+        module: "Counter",
+        methods: ["add(5)", "value()"],
     },
     TemplateSource {
         name: "kv",
+        directory: "kv-template",
         description: "A key-value store with watches",
-        call: r#"{"set":{"key":"a","value":"1"}}"#,
-        query: r#"{"get":{"key":"a"}}"#,
-        program: ClientProgram {
-            types: "Command, Query",
-            module: "Kv",
-            command: r#"Command::Set { key: "a".to_owned(), value: "1".to_owned() }"#,
-            query: r#"Query::Get { key: "a".to_owned() }"#,
-        },
-        excluded_files: &["src/compat.rs", "tests/payloads.rs"],
-        excluded_dependencies: &["serde_json"],
+        json: [r#"{"set":{"key":"a","value":"1"}}"#, r#"{"get":{"key":"a"}}"#],
+        module: "Kv",
+        methods: [r#"set("a", "1")"#, r#"get("a")"#],
     },
     TemplateSource {
         name: "seats",
+        directory: "seats",
         description: "Seat reservations with holds that expire",
-        call: r#"{"hold":{"seat":"A1"}}"#,
-        query: r#"{"seat":{"seat":"A1"}}"#,
-        program: ClientProgram {
-            types: "Command, Query",
-            module: "Seats",
-            command: r#"Command::Hold { seat: "A1".to_owned() }"#,
-            query: r#"Query::Seat { seat: "A1".to_owned() }"#,
-        },
-        excluded_files: &[],
-        excluded_dependencies: &[],
+        json: [r#"{"hold":{"seat":"A1"}}"#, r#"{"seat":{"seat":"A1"}}"#],
+        module: "Seats",
+        methods: [r#"hold("B1")"#, r#"seat("B1")"#],
     },
     TemplateSource {
         name: "work-queue",
+        directory: "work-queue-template",
         description: "A queue of jobs, each done by a client that can do it",
-        call: r#"{"submit":{"capability":"resize=v1","payload":"..."}}"#,
-        query: r#""totals""#,
-        program: ClientProgram {
-            types: "Command, Query",
-            module: "WorkQueue",
-            command: "Command::Cancel { job: 1 }",
-            query: "Query::Totals",
-        },
-        excluded_files: &["src/compat.rs", "tests/documents.rs", "tests/model.rs", "tests/model"],
-        excluded_dependencies: &["proptest"],
+        json: [r#"{"submit":{"capability":"resize=v1","payload":"..."}}"#, r#""totals""#],
+        module: "WorkQueue",
+        methods: [r#"submit("resize=v1", "...", 10)"#, "totals()"],
+    },
+    TemplateSource {
+        name: "ledger",
+        directory: "ledger",
+        description: "Accounts with transfers, holds, statements and payouts",
+        json: [r#"{"open":{"account":"ann"}}"#, r#"{"balance":{"account":"ann"}}"#],
+        module: "Ledger",
+        methods: [r#"open("bob")"#, r#"balance("bob")"#],
     },
     TemplateSource {
         name: "empty",
+        directory: "empty",
         description: "A replicated state machine",
-        call: r#""nothing""#,
-        query: "null",
-        program: ClientProgram {
-            types: "Command",
-            module: "StateMachine",
-            command: "Command::Nothing",
-            query: "()",
-        },
-        excluded_files: &[],
-        excluded_dependencies: &[],
+        json: [r#""nothing""#, r#""now""#],
+        module: "StateMachine",
+        methods: ["nothing()", "now()"],
     },
-];
-
-/// Replacements that remove the migrations in `src/compat.rs`. A new module has no old data.
-const WITHOUT_COMPAT: [(&str, &str); 4] = [
-    ("mod compat;\n\n", ""),
-    ("mod compat;\n", ""),
-    (", &compat::CONVERTED];\n    compat::migrations!();", "];"),
-    ("STATE_VERSION: u32 = 2;", "STATE_VERSION: u32 = 1;"),
 ];
 
 /// The embedded parts of a crate's directory.
@@ -234,14 +194,10 @@ impl Embedder<'_> {
 
     /// Returns the files of a crate that calls the module.
     fn client_program(&self, template: &TemplateSource) -> [(&'static str, String); 2] {
-        let ClientProgram { types, module, command, query } = template.program;
-        let mut types: Vec<&str> = types.split(", ").chain([module]).collect();
-        types.sort_unstable();
+        let [command, query] = template.methods;
         let program = self.read("cli/templates/client/main.rs");
         let program = program
-            .replace("@crate@", &format!("quorate_module_{}", template.name.replace('-', "_")))
-            .replace("@types@", &types.join(", "))
-            .replace("@module@", module)
+            .replace("@module@", template.module)
             .replace("@command@", command)
             .replace("@typed-query@", query);
         let manifest = self.read("cli/templates/client/Cargo.toml");
@@ -256,30 +212,30 @@ impl Embedder<'_> {
         all_dependencies: &mut BTreeSet<String>,
     ) -> String {
         let name = template.name;
-        let folder = format!("modules/{name}");
+        let folder = format!("modules/{}", template.directory);
         let manifest = self.read(&format!("{folder}/Cargo.toml"));
-        let generated = workspace.template_manifest(&manifest, template.excluded_dependencies);
+        let generated = workspace.template_manifest(&manifest);
         let dependencies: Vec<_> = generated.registry.iter().cloned().collect();
         all_dependencies.extend(generated.registry);
 
-        // `export_module!` names the modules of this repository. A new module is named after its
-        // crate.
-        let name_argument = format!(", name: {name:?})");
+        // A new module is named after its crate.
+        let name_option = format!("name = {name:?},");
+        let crate_name = format!("quorate_module_{}", template.directory.replace('-', "_"));
         let mut has_name = false;
         let mut entries = String::new();
         let manifest = self.write(&format!("{folder}/Cargo.toml"), &generated.manifest);
         entries += &format!("        (\"Cargo.toml\", {manifest}),\n");
-        for file in self.files(&folder, template.excluded_files) {
+        for file in self.files(&folder, &[]) {
             let text = self.read(&format!("{folder}/{file}"));
-            has_name |= text.contains(&name_argument);
-            let text = text.replace(&name_argument, ")");
-            let text = WITHOUT_COMPAT.iter().fold(text, |text, (old, new)| text.replace(old, new));
+            has_name |= text.contains(&name_option);
+            let text = text.replace(&format!("    {name_option}\n"), "");
+            let text = text.replace(&format!("{name_option} "), "").replace(&crate_name, "@crate@");
             // `quorate module build` writes the module to this path.
             let text = text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm");
             let included = self.write(&format!("{folder}/{file}"), &text);
             entries += &format!("        ({file:?}, {included}),\n");
         }
-        assert!(has_name, "{folder} does not name its module in `export_module!`");
+        assert!(has_name, "{folder} does not name its module in `#[module]`");
         for (path, text) in self.client_program(template) {
             let included = self.write(&format!("{folder}/{path}"), &text);
             entries += &format!("        ({path:?}, {included}),\n");
@@ -287,7 +243,7 @@ impl Embedder<'_> {
         format!(
             "    Template {{\n        name: {name:?},\n        description: {:?},\n        call: {:?},\n        \
              query: {:?},\n        dependencies: &{dependencies:?},\n        files: &[\n{entries}        ],\n    }},\n",
-            template.description, template.call, template.query,
+            template.description, template.json[0], template.json[1],
         )
     }
 }

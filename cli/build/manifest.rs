@@ -63,7 +63,7 @@ impl Workspace {
     /// Returns the manifest of a new crate, from that of a module. `quorate new` fills in `@name@`
     /// and
     /// `@description@`.
-    pub(crate) fn template_manifest(&self, text: &str, excluded: &[&str]) -> GeneratedManifest {
+    pub(crate) fn template_manifest(&self, text: &str) -> GeneratedManifest {
         let manifest = parse(text);
         let mut output = String::from(HEAD);
         let mut all = Vec::new();
@@ -71,8 +71,8 @@ impl Workspace {
             let Some(Value::Table(of_kind)) = manifest.get(kind) else {
                 continue;
             };
-            let names = of_kind.keys().filter(|name| !excluded.contains(&name.as_str()));
-            let lines: Vec<String> = names
+            let lines: Vec<String> = of_kind
+                .keys()
                 .inspect(|name| all.push((*name).clone()))
                 .map(|name| format!("{name} = {}\n", self.dependency(name, &of_kind[name])))
                 .collect();
@@ -84,7 +84,7 @@ impl Workspace {
             output += FEATURES;
         }
         output += LINTS;
-        output += "\n# Optimised for size. Keeps function names, which the logs show after a trap.\n[profile.release]\n";
+        output += "\n# Optimised for speed, which saves fuel. Keeps function names, which the logs show after a trap.\n[profile.release]\n";
         output += &self.guest_profile.to_string();
         let (registry, folders) = self.split(&all);
         GeneratedManifest { manifest: output, registry, folders }

@@ -1,8 +1,9 @@
 //! Calls with the Rust types of a module.
 
-use quorate_guest::{Codec, Malformed, Module};
+use futures::future::BoxFuture;
+use quorate_guest::{Caller, Codec, Error, Malformed, Module, NamedError, TypedCall};
 
-use crate::{AppliedCommand, CallError, Client, QueryAnswer, ServerRequest};
+use crate::{AppliedCommand, CallError, CallRejection, Client, QueryAnswer, ServerRequest};
 
 /// Error of a typed call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +24,77 @@ pub enum TypedCallError {
         /// Error text of the codec.
         reason: String,
     },
+}
+
+impl TypedCallError {
+    /// Returns the error of the module as a variant of `E`, if it is one.
+    #[must_use]
+    pub fn error<E: NamedError>(&self) -> Option<E> {
+        self.module_error()?.to_named()
+    }
+
+    /// Returns the code and the message, if the module returned an error.
+    #[must_use]
+    pub fn module_error(&self) -> Option<Error> {
+        match self {
+            Self::Call(CallError::Rejected {
+                rejection: CallRejection::Application { code, payload },
+                ..
+            }) => Some(Error::from_payload(*code, payload)),
+            _ => None,
+        }
+    }
+}
+
+/// Gives the client the methods of a `#[module]`: `client.transfer("ann", "bob", 5).await`. They work like
+/// [`Client::call`] and [`Client::query`].
+impl<'a, M: Module> Caller<M> for &'a Client {
+    type Response<T: Send + 'static> = BoxFuture<'a, Result<AppliedCommand<T>, TypedCallError>>;
+    type Answer<T: Send + 'static> = BoxFuture<'a, Result<QueryAnswer<T>, TypedCallError>>;
+
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
+        Box::pin(async move { response(&call, self.call_bytes(payload(&call)?).await?) })
+    }
+
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {
+        Box::pin(async move { answer(&call, self.query_bytes(payload(&call)?).await?) })
+    }
+}
+
+/// Gives the client the methods of a `#[module]`: `client.transfer("ann", "bob", 5)`.
+#[cfg(feature = "blocking")]
+impl<M: Module> Caller<M> for &crate::blocking::Client {
+    type Response<T: Send + 'static> = Result<AppliedCommand<T>, TypedCallError>;
+    type Answer<T: Send + 'static> = Result<QueryAnswer<T>, TypedCallError>;
+
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T> {
+        response(&call, self.call_bytes(payload(&call)?)?)
+    }
+
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T> {
+        answer(&call, self.query_bytes(payload(&call)?)?)
+    }
+}
+
+fn payload<T: 'static>(call: &TypedCall<T>) -> Result<Vec<u8>, TypedCallError> {
+    call.payload().map_err(|_| TypedCallError::NotEncodable)
+}
+
+fn response<T: 'static>(
+    call: &TypedCall<T>,
+    applied: AppliedCommand,
+) -> Result<AppliedCommand<T>, TypedCallError> {
+    let AppliedCommand { request_id, commit_index, response } = applied;
+    let response = decode(response, |bytes| call.decode(bytes))?;
+    Ok(AppliedCommand { request_id, commit_index, response })
+}
+
+fn answer<T: 'static>(
+    call: &TypedCall<T>,
+    answered: QueryAnswer,
+) -> Result<QueryAnswer<T>, TypedCallError> {
+    let answer = decode(answered.answer, |bytes| call.decode(bytes))?;
+    Ok(QueryAnswer { applied_index: answered.applied_index, answer })
 }
 
 impl Client {
@@ -49,7 +121,7 @@ impl Client {
         Ok(AppliedCommand {
             request_id: applied.request_id,
             commit_index: applied.commit_index,
-            response: decode::<M::Codec, M::Response>(applied.response)?,
+            response: decode(applied.response, <M::Codec as Codec<M::Response>>::decode)?,
         })
     }
 
@@ -75,7 +147,7 @@ impl Client {
         let answer = self.query_bytes(encode::<M::Codec, _>(query)?).await?;
         Ok(QueryAnswer {
             applied_index: answer.applied_index,
-            answer: decode::<M::Codec, M::Answer>(answer.answer)?,
+            answer: decode(answer.answer, <M::Codec as Codec<M::Answer>>::decode)?,
         })
     }
 }
@@ -104,7 +176,10 @@ fn encode<C: Codec<T>, T>(value: &T) -> Result<Vec<u8>, TypedCallError> {
     C::encode(value).map_err(|_| TypedCallError::NotEncodable)
 }
 
-fn decode<C: Codec<T>, T>(bytes: Vec<u8>) -> Result<T, TypedCallError> {
-    C::decode(&bytes)
+fn decode<T>(
+    bytes: Vec<u8>,
+    decoder: impl FnOnce(&[u8]) -> Result<T, Malformed>,
+) -> Result<T, TypedCallError> {
+    decoder(&bytes)
         .map_err(|malformed| TypedCallError::Undecodable { reason: malformed.to_string(), bytes })
 }

@@ -202,9 +202,11 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
 }
 
 pub(crate) fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>> {
-    serde_json::to_vec(value).map_err(|error| {
-        Error::reserved(Error::NOT_ENCODABLE, format!("not encodable as JSON: {error}"))
-    })
+    serde_json::to_vec(value).map_err(|error| not_json(&error))
+}
+
+pub(crate) fn not_json(error: &serde_json::Error) -> Error {
+    Error::reserved(Error::NOT_ENCODABLE, format!("not encodable as JSON: {error}"))
 }
 
 pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {

@@ -9,7 +9,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::module::{Module, Timer};
-use crate::store::collection;
+use crate::store::{activation, collection, conversion};
 use crate::wire::{self, Call, Header, Returned};
 
 /// An export of the module.
@@ -31,6 +31,8 @@ pub enum Export {
     PayloadFromJson,
     /// `quorate_payload_to_json`.
     PayloadToJson,
+    /// `_quorate_prepare`.
+    Prepare,
 }
 
 /// Calls `export` of `M` with `input`, and returns the bytes of the outcome.
@@ -58,7 +60,7 @@ fn operation<M: Module>(
 ) -> Result<Returned> {
     if let (Export::Query, Call::Query { payload }) = (export, &call) {
         let query = decode::<M, M::Query>("query", payload)?;
-        let answer = M::query(&ReadContext::new(host, header), query)?;
+        let answer = M::query(&ReadContext::new(host, header), query).map_err(for_client::<M>)?;
         return encode::<M, M::Answer>(&answer).map(Returned::Response);
     }
     let session = header.session;
@@ -66,7 +68,7 @@ fn operation<M: Module>(
     match (export, call, session) {
         (Export::Apply, Call::Command { payload }, _) => {
             let command = decode::<M, M::Command>("command", payload)?;
-            let response = M::command(cx, command)?;
+            let response = M::command(cx, command).map_err(for_client::<M>)?;
             return encode::<M, M::Response>(&response).map(Returned::Response);
         }
         (Export::Apply, Call::SessionCreated { capabilities }, Some(session)) => {
@@ -86,14 +88,21 @@ fn operation<M: Module>(
                 M::timer(cx, timer)?;
             }
         }
+        (Export::Apply, Call::SessionExists { capabilities }, Some(session)) => {
+            return activation::session_exists(cx, session, &capabilities);
+        }
+        (Export::Apply, Call::SessionGone, Some(session)) => {
+            return activation::session_gone(cx, session);
+        }
+        (Export::Prepare, Call::Prepare { cursor }, _) => return activation::prepare(cx, cursor),
         // A newer host reports an event that this SDK does not know. Ignore it.
         (Export::Apply, Call::Unknown, _) => {}
         (Export::Init, Call::Init { argument }, _) => M::init(cx, argument)?,
         (Export::Migrate, Call::Migrate(step), _) => {
-            return M::migrate_step(cx, step).map(Returned::from);
+            return conversion::migration_step(cx, step, M::migrate_step).map(Returned::from);
         }
         (Export::MigrateDown, Call::Migrate(step), _) => {
-            return M::migrate_down_step(cx, step).map(Returned::from);
+            return conversion::migration_step(cx, step, M::migrate_down_step).map(Returned::from);
         }
         (Export::CheckData, Call::CheckData { start }, _) => {
             return collection::check_data::<M>(cx.store(), start).map(Returned::Response);
@@ -101,6 +110,15 @@ fn operation<M: Module>(
         (export, call, _) => panic!("the host called {export:?} with {call:?}"),
     }
     Ok(Returned::Response(Vec::new()))
+}
+
+/// Puts the name and the fields of an error into its payload. Hooks do not, because nodes show their errors as
+/// text.
+fn for_client<M: Module>(error: Error) -> Error {
+    if cfg!(not(target_arch = "wasm32")) {
+        crate::functions::checks::error_is_listed::<M>(&error);
+    }
+    Error::reserved(error.code(), error.into_payload())
 }
 
 fn encode<M: Module, T>(value: &T) -> Result<Vec<u8>>
@@ -165,8 +183,8 @@ fn convert_error(bytes: &[u8], direction: Direction) -> Result<Vec<u8>> {
             Ok(codec::from_json::<String>(bytes).map_err(malformed)?.into_bytes())
         }
         Direction::ToJson => {
-            let message = <codec::Raw as Codec<String>>::decode(bytes).map_err(malformed)?;
-            codec::to_json(&message)
+            let text = <codec::Raw as Codec<String>>::decode(bytes).map_err(malformed)?;
+            codec::to_json(&Error::from_payload(0, text.as_bytes()).message())
         }
     }
 }

@@ -4,6 +4,10 @@ use std::fmt;
 
 use crate::codec::Malformed;
 
+mod named;
+
+pub use named::NamedError;
+
 /// Result of a module's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -15,47 +19,13 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// The module defines its codes, and clients use them to decide what to do. So never change the
 /// meaning of a code. Codes from [`Error::RESERVED`] up belong to this crate.
 ///
-/// ```
-/// # use quorate_guest::prelude::*;
-/// # use quorate_sim::Sim;
-/// const BALANCE: Item<u64> = Item::new("balance");
-///
-/// /// Error codes of this module.
-/// mod code {
-///     pub const NOT_ENOUGH: u32 = 1;
-/// }
-///
-/// fn withdraw(cx: &mut Context<Purse>, amount: u64) -> Result<u64> {
-///     let balance = BALANCE.get(cx)?.unwrap_or(10);
-///     let left = balance.checked_sub(amount).ok_or_else(|| {
-///         Error::new(code::NOT_ENOUGH, format!("the balance is {balance}"))
-///     })?;
-///     BALANCE.set(cx, &left)?;
-///     Ok(left)
-/// }
-/// # struct Purse;
-/// # impl Module for Purse {
-/// #     const STATE_VERSION: u32 = 1;
-/// #     type Codec = Json;
-/// #     type Command = u64;
-/// #     type Response = u64;
-/// #     type Query = ();
-/// #     type Answer = ();
-/// #     type Request = ();
-/// #     fn command(cx: &mut Context<Self>, amount: u64) -> Result<u64> { withdraw(cx, amount) }
-/// #     fn query(_: &ReadContext, _: ()) -> Result<()> { Ok(()) }
-/// # }
-/// # export_module!(Purse, name: "purse");
-/// let mut sim = Sim::native::<Purse>();
-/// let session = sim.session(&[]);
-/// assert_eq!(sim.call(session, 4), Ok(6));
-/// let failure = sim.call(session, 7).unwrap_err();
-/// assert_eq!(failure.code(), Some(code::NOT_ENOUGH));
-/// ```
+/// Define the errors of a module with [`#[derive(ModuleError)]`](crate::ModuleError), so that they also have
+/// names and fields. `?` converts them to this type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     code: u32,
     message: String,
+    details: Option<Box<named::Details>>,
 }
 
 impl Error {
@@ -94,7 +64,7 @@ impl Error {
     }
 
     pub(crate) fn reserved(code: u32, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self { code, message: message.into(), details: None }
     }
 
     pub(crate) fn malformed_payload(what: &str, malformed: &Malformed) -> Self {

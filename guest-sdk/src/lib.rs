@@ -1,8 +1,8 @@
 //! Library for writing Quorate modules.
 //!
 //! A module is a state machine that a cluster replicates. Every node calls it with the same
-//! commands, in the same order. To write a module, implement [`Module`] and export it with
-//! [`export_module!`].
+//! commands, in the same order. To write a module, put [`#[module]`](macro@module) on its
+//! functions. The trait [`Module`] is the level below.
 //!
 //! - [`Item`], [`Map`] and [`Set`] keep data in the replicated store. A [`Table`] can also find its
 //!   entries by other fields, and [`Sequence`] numbers things.
@@ -21,7 +21,7 @@
 //!   nodes.
 //!
 //! The features `json-view` (tools can show payloads as JSON), `postcard` (the codec) and `uuid`
-//! are on by default.
+//! are on by default. `bytes`, `chrono` and `decimal` add these types.
 //!
 //! This counter is a complete module. The test at its end runs it in the simulator `quorate-sim`,
 //! which needs neither a cluster nor a WebAssembly compiler.
@@ -29,47 +29,28 @@
 //! ```
 //! use quorate_guest::prelude::*;
 //!
-//! pub struct Counter;
-//!
 //! const VALUE: Item<u64> = Item::new("value");
 //!
-//! #[derive(Serialize, Deserialize, JsonSchema)]
-//! #[serde(rename_all = "kebab-case")]
-//! pub enum Command {
-//!     Add(u64),
-//!     Reset,
-//! }
+//! pub struct Counter;
 //!
-//! impl Module for Counter {
-//!     const STATE_VERSION: u32 = 1;
-//!     const COLLECTIONS: Collections<Self> = &[&VALUE];
-//!     type Codec = Json;
-//!     type Command = Command;
-//!     type Response = u64;
-//!     type Query = ();
-//!     type Answer = u64;
-//!     type Request = ();
-//!
-//!     fn command(cx: &mut Context<Self>, command: Command) -> Result<u64> {
-//!         let value = match command {
-//!             Command::Add(n) => VALUE.get(cx)?.unwrap_or(0).saturating_add(n),
-//!             Command::Reset => 0,
-//!         };
+//! #[module(name = "counter", collections(VALUE))]
+//! impl Counter {
+//!     #[command]
+//!     fn add(cx: &mut Context<Self>, amount: u64) -> Result<u64> {
+//!         let value = Self::value(cx)?.saturating_add(amount);
 //!         VALUE.set(cx, &value)?;
 //!         Ok(value)
 //!     }
 //!
-//!     fn query(cx: &ReadContext, _: ()) -> Result<u64> {
+//!     #[query]
+//!     fn value(cx: &ReadContext) -> Result<u64> {
 //!         Ok(VALUE.get(cx)?.unwrap_or(0))
 //!     }
 //! }
 //!
-//! export_module!(Counter, name: "counter");
-//!
 //! let mut sim = quorate_sim::Sim::native::<Counter>();
-//! let session = sim.session(&[]);
-//! assert_eq!(sim.call(session, Command::Add(5)), Ok(5));
-//! assert_eq!(sim.query(()), Ok(5));
+//! assert_eq!(sim.add(5), Ok(5));
+//! assert_eq!(sim.value(), Ok(5));
 //! ```
 
 #![deny(missing_docs)]
@@ -82,6 +63,7 @@ mod context;
 mod entry;
 mod error;
 mod export;
+mod functions;
 mod host;
 mod manifest;
 mod migration;
@@ -93,34 +75,118 @@ mod random;
 mod schema;
 mod session;
 mod store;
+mod types;
 mod wire;
 
+#[cfg(feature = "chrono")]
+pub use chrono;
 #[cfg(feature = "postcard")]
 pub use codec::Postcard;
 pub use codec::{Codec, CodecName, Json, Malformed, Raw};
 #[doc(hidden)]
 pub use compat::Progress;
 pub use context::{Context, ReadContext};
-pub use error::{Error, Result};
+pub use error::{Error, NamedError, Result};
+pub use functions::{Caller, Payload, TypedCall};
 pub use host::{Level, Order};
 pub use migration::{MigrationProgress, MigrationStep};
 pub use module::{Module, Timer};
 pub use random::Random;
+#[cfg(feature = "decimal")]
+pub use rust_decimal::{self, Decimal};
 pub use schemars::JsonSchema;
 pub use session::{Capabilities, SessionEnd, SessionId, Timestamp};
 pub use store::{
-    Collection, Collections, EncodeKey, HasPrefix, Index, Item, Job, JobState, JobTotals, Jobs,
-    Key, Map, Piece, Range, Sequence, SessionMap, Sessions, Set, SetRange, Store, StoreMut, Table,
-    TableIndex, Timers, Topics,
+    Collection, Collections, EncodeKey, FailedJob, HasPrefix, Index, Item, Job, JobState,
+    JobTotals, Jobs, Key, Map, Page, Piece, Range, Rows, Sequence, SessionMap, Sessions, Set,
+    SetRange, Store, StoreMut, Table, TableIndex, Timers, Topics,
 };
+#[cfg(feature = "bytes")]
+pub use types::bytes::Bytes;
 #[cfg(feature = "uuid")]
 pub use uuid::Uuid;
+
+/// Makes a module of the functions in an `impl` block, and exports it.
+///
+/// | option | meaning |
+/// |---|---|
+/// | `collections(A, B)` | all collections, except indexes and timers |
+/// | `error = BankError` | the enum with [`#[derive(ModuleError)]`](ModuleError) |
+/// | `request = Job<Mail>` | the type of requests to clients |
+/// | `state_version = 2` | see [`Module::STATE_VERSION`]; 1 by default |
+/// | `name = "bank"` | the name of the module; by default that of the crate |
+///
+/// Each function returns a [`Result`]. A query first takes `cx: &ReadContext`, and all others
+/// `cx: &mut Context<Self>`. A hook may leave out its last parameters.
+///
+/// | attribute | further parameters |
+/// |---|---|
+/// | `#[command]`, `#[query]` | any [`Payload`]. Clients may leave out an `Option`, and a parameter with `#[default]` or `#[default(100)]` |
+/// | `#[timer(TIMERS)]` | the key of the timer |
+/// | `#[job_failed(JOBS)]` | the [`Job`] whose last attempt has failed |
+/// | `#[init]`, `#[session_created]`, `#[session_expired]`, `#[request_acknowledged]` | as in [`Module`] |
+/// | `#[migrate(from = 1)]`, `#[migrate_down(to = 1)]` | a [`MigrationStep`]. The result is `()` or a [`MigrationProgress`] |
+///
+/// Payloads are JSON. Clients call `fn open_account(cx, owner: String)` with `{"open-account":{"owner":"ann"}}`, and
+/// receive the JSON of its result. Options of `#[command(..)]` and `#[query(..)]` change this:
+///
+/// | option | JSON |
+/// |---|---|
+/// | `name = "open"` | `{"open":{"owner":"ann"}}` |
+/// | `alias = "create"` | also `{"create":{"owner":"ann"}}` |
+/// | `transparent` | `{"open-account":"ann"}`, for a single parameter |
+/// | `unnamed` | `"ann"`, or `null` without a parameter, for the only command or query |
+///
+/// For `impl Bank`, the macro also writes the trait `BankCalls`, with which a [`Caller`] calls these functions.
+/// The [crate](crate) and [`ModuleError`] have examples.
+pub use quorate_guest_macros::module;
+
+/// Gives the errors of a module names, codes and fields.
+///
+/// The message is a format string, which can show the fields. Clients receive the code, the message, the name in
+/// kebab-case, and the fields, which are [`Payload`] types.
+///
+/// ```
+/// # use quorate_guest::prelude::*;
+/// #[derive(Debug, PartialEq, ModuleError)]
+/// pub enum PurseError {
+///     #[error(code = 1, "only {available} are available")]
+///     InsufficientFunds { available: u64 },
+/// }
+///
+/// const BALANCE: Item<u64> = Item::new("balance");
+///
+/// pub struct Purse;
+///
+/// #[module(name = "purse", collections(BALANCE), error = PurseError)]
+/// impl Purse {
+///     #[command]
+///     fn withdraw(cx: &mut Context<Self>, amount: u64) -> Result<()> {
+///         let available = BALANCE.get(cx)?.unwrap_or(10);
+///         let rest = available.checked_sub(amount).ok_or(PurseError::InsufficientFunds { available })?;
+///         BALANCE.set(cx, &rest)
+///     }
+/// }
+///
+/// let mut sim = quorate_sim::Sim::native::<Purse>();
+/// assert_eq!(sim.withdraw(4), Ok(()));
+/// assert_eq!(sim.withdraw(7), Err(PurseError::InsufficientFunds { available: 6 }.into()));
+/// ```
+pub use quorate_guest_macros::ModuleError;
 
 /// Everything that most modules need: `use quorate_guest::prelude::*`.
 pub mod prelude {
     // `#[derive(JsonSchema)]` needs the name `schemars`.
     pub use schemars::{self, JsonSchema};
     pub use serde::{Deserialize, Serialize};
+
+    #[cfg(feature = "bytes")]
+    pub use crate::Bytes;
+    #[cfg(feature = "decimal")]
+    pub use crate::Decimal;
+    #[cfg(feature = "chrono")]
+    pub use chrono::{DateTime, NaiveDate, Utc};
+    pub use quorate_guest_macros::{ModuleError, module};
 
     #[cfg(feature = "postcard")]
     pub use crate::Postcard;
@@ -129,12 +195,16 @@ pub mod prelude {
     #[cfg(feature = "uuid")]
     pub use crate::Uuid;
     pub use crate::{
-        Capabilities, Codec, CodecName, Collections, Context, Error, Index, Item, Job, JobState,
-        JobTotals, Jobs, Json, Level, Malformed, Map, MigrationProgress, MigrationStep, Module,
-        Raw, ReadContext, Result, Sequence, SessionEnd, SessionId, SessionMap, Sessions, Set,
-        Table, Timer, Timers, Timestamp, Topics, export_module, log,
+        Capabilities, Codec, CodecName, Collections, Context, Error, FailedJob, Index, Item, Job,
+        JobState, JobTotals, Jobs, Json, Level, Malformed, Map, MigrationProgress, MigrationStep,
+        Module, Page, Raw, ReadContext, Result, Sequence, SessionEnd, SessionId, SessionMap,
+        Sessions, Set, Table, Timer, Timers, Timestamp, Topics, export_module, log,
     };
 }
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/modules.md")]
+struct Manual;
 
 /// Items that the macros of this crate use.
 #[doc(hidden)]
@@ -142,5 +212,9 @@ pub mod __private {
     pub use crate::entry::Export;
     #[cfg(target_arch = "wasm32")]
     pub use crate::export::wasm;
+    pub use crate::functions::{
+        AnyValue, Call, Definition, ErrorVariant, Field, Form, Function, Reply, ValueType, Values,
+        erase, ignore_timer,
+    };
     pub use crate::manifest::Manifest;
 }

@@ -10,7 +10,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::session::{Capabilities, SessionEnd, SessionId, Timestamp};
-use crate::store::Collections;
+use crate::store::{Collections, FailedJob, atomic};
 
 /// Stands for `JsonSchema`, which only the build with the feature `schema` requires.
 #[cfg(not(feature = "schema"))]
@@ -31,6 +31,9 @@ pub struct Timer<'a> {
 }
 
 /// A replicated state machine. [`export_module!`](crate::export_module!) exports it to WebAssembly.
+///
+/// [`#[module]`](macro@crate::module) writes both for you. Implement this trait yourself if you need another codec than
+/// JSON, or if the payloads must have a given form.
 ///
 /// All functions except `query` run as operations of the replicated log. If one returns `Ok`, its
 /// writes and effects are kept. If it returns an error or traps, they are dropped.
@@ -55,13 +58,16 @@ pub trait Module: Sized + 'static {
     /// its table, and [`Timers`](crate::Timers) are not listed.
     ///
     /// A dry run and the simulator check whether a new version of the module can decode the values in these
-    /// collections.
+    /// collections. A deployment fills the new and changed indexes of the tables in this list.
     ///
     /// [`Jobs`](crate::Jobs), [`SessionMap`](crate::SessionMap), [`Sessions`](crate::Sessions) and
     /// [`Topics`](crate::Topics) must be listed, because they follow the sessions by themselves. In
     /// [`Module::session_created`] they already know the session, and in [`Module::session_expired`] they
     /// still do.
     const COLLECTIONS: Collections<Self> = &[];
+    /// The tables of [`#[module]`](macro@crate::module).
+    #[doc(hidden)]
+    const __DEFINITION: Option<crate::functions::Definition> = None;
 
     /// Codec of the payloads, such as [`Json`](crate::Json).
     type Codec: CodecName
@@ -116,6 +122,22 @@ pub trait Module: Sized + 'static {
         Ok(())
     }
 
+    /// Called when this version becomes active, for each existing session that is new to a
+    /// [`Jobs`](crate::Jobs) or [`Sessions`](crate::Sessions) of this version.
+    ///
+    /// The default implementation lets [`Module::session_created`] decide, so that its checks apply to all
+    /// workers. It drops the changes of that function, which an earlier version has already run.
+    ///
+    /// # Errors
+    /// The session is closed.
+    fn session_adopted(
+        cx: &mut Context<Self>,
+        session: SessionId,
+        capabilities: &Capabilities,
+    ) -> Result<()> {
+        atomic::without_changes(cx, |cx| Self::session_created(cx, session, capabilities))
+    }
+
     /// Called after a session has ended. Its pending requests are already deleted.
     ///
     /// # Errors
@@ -150,6 +172,17 @@ pub trait Module: Sized + 'static {
     /// succeeds.
     fn timer(cx: &mut Context<Self>, timer: Timer<'_>) -> Result<()> {
         let _ = (cx, timer);
+        Ok(())
+    }
+
+    /// Called in the operation in which the last attempt of a job fails.
+    /// [`Jobs::failed`](crate::Jobs::failed) returns the job.
+    ///
+    /// # Errors
+    /// The attempt has not ended. [`Jobs::fail`](crate::Jobs::fail) returns the error. At the end of a
+    /// lease or a session, the cluster repeats the operation, as for [`Module::timer`].
+    fn job_failed(cx: &mut Context<Self>, job: FailedJob) -> Result<()> {
+        let _ = (cx, job);
         Ok(())
     }
 

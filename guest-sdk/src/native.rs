@@ -2,10 +2,12 @@
 
 use std::any::Any;
 use std::cell::RefCell;
+use std::marker::PhantomData;
 use std::panic::{self, AssertUnwindSafe, PanicHookInfo};
 use std::sync::Once;
 
 use crate::entry;
+use crate::functions::checks::ListedWrites;
 use crate::module::Module;
 
 pub use crate::compat::native::*;
@@ -59,6 +61,10 @@ pub fn call<M: Module>(
             }
         }));
     });
+    // A migration may write collections that only the other version has.
+    let is_checked = M::__DEFINITION.is_some() && matches!(export, Export::Apply | Export::Init);
+    let checked = ListedWrites::<M>(host, PhantomData);
+    let host = if is_checked { &checked } else { host };
     let outer_call = PANIC.replace(Some(PanicReport::default()));
     let result = panic::catch_unwind(AssertUnwindSafe(|| entry::run::<M>(host, export, input)));
     let report = PANIC.replace(outer_call);

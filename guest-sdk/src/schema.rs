@@ -12,21 +12,24 @@ use crate::module::Module;
 pub(crate) fn of<M: Module>() -> Value {
     let mut sent = SchemaSettings::draft2020_12().into_generator();
     let mut received = SchemaSettings::draft2020_12().for_serialize().into_generator();
-    let sent_types = [payload::<M::Command>(&mut sent), payload::<M::Query>(&mut sent)];
-    let received_types = [
-        payload::<M::Response>(&mut received),
-        payload::<M::Answer>(&mut received),
-        payload::<M::Request>(&mut received),
-    ];
-    let [command, query] = sent_types;
-    let [response, answer, request] = received_types;
-    json!({
-        "sent": { "command": command, "query": query, "$defs": sent.take_definitions(true) },
-        "received": {
-            "response": response, "answer": answer, "request": request,
-            "$defs": received.take_definitions(true),
-        },
-    })
+    let request = payload::<M::Request>(&mut received);
+    let (mut sent_part, mut received_part) = match M::__DEFINITION {
+        Some(definition) => crate::functions::schema::parts(&definition, &mut sent, &mut received),
+        None => (
+            json!({
+                "command": payload::<M::Command>(&mut sent),
+                "query": payload::<M::Query>(&mut sent),
+            }),
+            json!({
+                "response": payload::<M::Response>(&mut received),
+                "answer": payload::<M::Answer>(&mut received),
+            }),
+        ),
+    };
+    received_part["request"] = request;
+    sent_part["$defs"] = sent.take_definitions(true).into();
+    received_part["$defs"] = received.take_definitions(true).into();
+    json!({ "sent": sent_part, "received": received_part })
 }
 
 fn payload<T: JsonSchema>(generator: &mut SchemaGenerator) -> Value {

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
+mod functions;
+
 use std::collections::BTreeMap;
 
 use quorate_guest::prelude::*;

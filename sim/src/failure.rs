@@ -8,6 +8,7 @@ use quorate_core::module::Trap;
 use quorate_core::records::NotActivated;
 use quorate_core::result::Refusal;
 use quorate_core::state::Fault;
+use quorate_guest::{Error, NamedError};
 
 use crate::divergence::Divergence;
 
@@ -27,7 +28,7 @@ pub enum Failure {
 }
 
 /// Application error that a module returned.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct ModuleError {
     pub(crate) code: u32,
     pub(crate) payload: Vec<u8>,
@@ -39,14 +40,29 @@ impl ModuleError {
         self.code
     }
 
-    /// Returns the payload as text. Modules written with `quorate-guest` put the message there.
+    /// Returns the message of a named error, or else the payload as text.
     pub fn message(&self) -> Cow<'_, str> {
-        String::from_utf8_lossy(&self.payload)
+        Error::from_payload(self.code, &self.payload).message().to_owned().into()
     }
 
     /// Returns the payload.
     pub fn payload(&self) -> &[u8] {
         &self.payload
+    }
+}
+
+impl fmt::Debug for ModuleError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let payload = String::from_utf8_lossy(&self.payload);
+        f.debug_struct("ModuleError").field("code", &self.code).field("payload", &payload).finish()
+    }
+}
+
+/// For comparisons: `assert_eq!(sim.hold("A1"), Err(SeatError::Taken.into()))`.
+impl<E: NamedError> From<E> for Failure {
+    fn from(error: E) -> Self {
+        let error = Error::from_named(error);
+        Self::Error(ModuleError { code: error.code(), payload: error.into_payload().into_bytes() })
     }
 }
 
@@ -65,6 +81,14 @@ impl Failure {
     pub fn code(&self) -> Option<u32> {
         match self {
             Self::Error(error) => Some(error.code),
+            _ => None,
+        }
+    }
+
+    /// Returns the error of the module as a variant of `E`, if it is one.
+    pub fn error<E: NamedError>(&self) -> Option<E> {
+        match self {
+            Self::Error(error) => Error::from_payload(error.code, &error.payload).to_named(),
             _ => None,
         }
     }

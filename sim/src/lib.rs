@@ -21,56 +21,42 @@
 //! use quorate_guest::prelude::*;
 //! use quorate_sim::Sim;
 //!
+//! const COUNT: Item<u64> = Item::new("count");
+//! const RESET: Timers<()> = Timers::new("reset");
+//!
 //! /// Counts visits. The count returns to 0 one hour after the first visit.
 //! struct Visits;
 //!
-//! const COUNT: Item<u64> = Item::new("count");
-//!
-//! impl Module for Visits {
-//!     const STATE_VERSION: u32 = 1;
-//!     type Codec = Json;
-//!     type Command = ();
-//!     type Response = u64;
-//!     type Query = ();
-//!     type Answer = u64;
-//!     type Request = ();
-//!
-//!     fn command(cx: &mut Context<Self>, _: ()) -> Result<u64> {
+//! #[module(name = "visits", collections(COUNT))]
+//! impl Visits {
+//!     #[command]
+//!     fn visit(cx: &mut Context<Self>) -> Result<u64> {
 //!         let count = COUNT.get(cx)?.unwrap_or(0) + 1;
 //!         if count == 1 {
-//!             let due = cx.time().after(Duration::from_secs(3600));
-//!             cx.set_timer("reset", due, b"");
+//!             RESET.set(cx, &(), cx.time().after(Duration::from_secs(3600)));
 //!         }
 //!         COUNT.set(cx, &count)?;
 //!         Ok(count)
 //!     }
 //!
-//!     fn query(cx: &ReadContext, _: ()) -> Result<u64> {
-//!         Ok(COUNT.get(cx)?.unwrap_or(0))
-//!     }
-//!
-//!     fn timer(cx: &mut Context<Self>, _: Timer<'_>) -> Result<()> {
+//!     #[timer(RESET)]
+//!     fn reset(cx: &mut Context<Self>) -> Result<()> {
 //!         COUNT.remove(cx)
 //!     }
 //! }
 //!
-//! export_module!(Visits, name: "visits");
-//!
 //! let mut sim = Sim::native::<Visits>();
-//! let session = sim.session(&[]);
-//! assert_eq!(sim.call(session, ()), Ok(1));
-//! assert_eq!(sim.call(session, ()), Ok(2));
-//! // The client repeats the command. It gets the same response, and the count stays the same.
-//! assert_eq!(sim.call_again(session), Ok(2));
-//! assert_eq!(sim.query(()), Ok(2));
+//! assert_eq!(sim.visit(), Ok(1));
+//! assert_eq!(sim.visit(), Ok(2));
 //! sim.advance(Duration::from_secs(3600));
-//! assert_eq!(sim.query(()), Ok(0));
+//! assert_eq!(sim.visit(), Ok(1));
 //! ```
 
 #![deny(missing_docs)]
 
 mod both;
 mod builder;
+mod calls;
 mod compat;
 mod divergence;
 mod failure;
@@ -85,6 +71,7 @@ mod sim;
 mod wasm;
 
 pub use builder::Builder;
+pub use calls::SessionCaller;
 #[doc(hidden)]
 pub use compat::*;
 pub use divergence::Divergence;

@@ -504,6 +504,7 @@ fn describe(operation: &Operation, index: u64) -> String {
         Operation::Command { header: CommandHeader { session, .. }, payload } => {
             format!("command {} of session {session}", divergence::text(payload))
         }
+        Operation::KeyedCommand { payload, .. } => format!("command {}", divergence::text(payload)),
         Operation::Acknowledge { session, up_to, .. } => {
             format!("the acknowledgement of request {up_to} by session {session}")
         }

@@ -47,7 +47,7 @@ impl Sim {
         Builder::default()
     }
 
-    /// Starts a simulation that runs `M` as native code. `M` must be exported with
+    /// Starts a simulation that runs `M` as native code. `M` needs `#[module]` or
     /// `export_module!`.
     ///
     /// Native code needs no WebAssembly compiler, and you can use a debugger. Fuel, memory and
@@ -513,7 +513,7 @@ impl<M> std::error::Error for UpgradeFailed<M> {}
 
 /// Returns the value, or panics with the [`Problem`].
 #[track_caller]
-fn expect_sound<T>(result: Result<T, Problem>) -> T {
+pub(crate) fn expect_sound<T>(result: Result<T, Problem>) -> T {
     match result {
         Ok(value) => value,
         Err(problem) => panic!("{problem}"),

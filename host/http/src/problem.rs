@@ -6,7 +6,8 @@ use std::fmt::Display;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 /// Tells a client if its command has taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -46,10 +47,28 @@ pub(crate) struct Problem {
     /// Error code of the module.
     #[serde(skip_serializing_if = "Option::is_none")]
     code: Option<u32>,
+    #[serde(flatten)]
+    named: Option<Box<NamedError>>,
     /// Idempotency key with which the client can repeat the command.
     #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<String>,
+    key: Option<Box<str>>,
 }
+
+/// The name and the fields in the payload of a module's error (docs/module-abi.md).
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct NamedError {
+    error: String,
+    /// Not parsed, so that large numbers stay exact.
+    fields: Box<RawValue>,
+}
+
+impl PartialEq for NamedError {
+    fn eq(&self, other: &Self) -> bool {
+        self.error == other.error && self.fields.get() == other.fields.get()
+    }
+}
+
+impl Eq for NamedError {}
 
 fn serialize_status<S: serde::Serializer>(
     status: &StatusCode,
@@ -75,6 +94,7 @@ impl Problem {
             attempt: None,
             covers_all_attempts: false,
             code: None,
+            named: None,
             key: None,
         }
     }
@@ -88,12 +108,14 @@ impl Problem {
         Self { applied, ..self }
     }
 
-    pub(crate) fn code(self, code: u32) -> Self {
-        Self { code: Some(code), ..self }
+    /// Adds the code of a module's error, and its name and fields if the payload has them.
+    pub(crate) fn module_error(self, code: u32, payload: &str) -> Self {
+        let named = payload.starts_with('{').then(|| serde_json::from_str(payload).ok()).flatten();
+        Self { code: Some(code), named, ..self }
     }
 
     pub(crate) fn key(self, key: &str) -> Self {
-        Self { key: Some(key.to_owned()), ..self }
+        Self { key: Some(key.into()), ..self }
     }
 
     pub(crate) fn covering_all_attempts(self) -> Self {

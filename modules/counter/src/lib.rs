@@ -1,47 +1,33 @@
 //! A counter, the smallest useful module.
-//!
-//! The commands `{"add":5}` and `"reset"` return the new value. The query `null` returns the value.
 
 use quorate_guest::prelude::*;
+
+const VALUE: Item<u64> = Item::new("value");
 
 /// The counter.
 #[derive(Debug)]
 pub struct Counter;
 
-const VALUE: Item<u64> = Item::new("value");
-
-/// A command.
-#[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum Command {
+#[module(name = "counter", collections(VALUE))]
+impl Counter {
     /// Adds a number. The largest value is 2^64 - 1.
-    Add(u64),
-    /// Sets the value to 0.
-    Reset,
-}
-
-impl Module for Counter {
-    const STATE_VERSION: u32 = 1;
-    const COLLECTIONS: Collections<Self> = &[&VALUE];
-    type Codec = Json;
-    type Command = Command;
-    type Response = u64;
-    type Query = ();
-    type Answer = u64;
-    type Request = ();
-
-    fn command(cx: &mut Context<Self>, command: Command) -> Result<u64> {
-        let value = match command {
-            Command::Add(n) => VALUE.get(cx)?.unwrap_or(0).saturating_add(n),
-            Command::Reset => 0,
-        };
+    #[command(transparent)] // Clients send `{"add":5}`, and not `{"add":{"amount":5}}`.
+    fn add(cx: &mut Context<Self>, amount: u64) -> Result<u64> {
+        let value = VALUE.get(cx)?.unwrap_or(0).saturating_add(amount);
         VALUE.set(cx, &value)?;
         Ok(value)
     }
 
-    fn query(cx: &ReadContext, (): ()) -> Result<u64> {
+    /// Sets the value to 0.
+    #[command]
+    fn reset(cx: &mut Context<Self>) -> Result<u64> {
+        VALUE.set(cx, &0)?;
+        Ok(0)
+    }
+
+    /// Returns the value.
+    #[query(unnamed)] // The only query, so clients send `null`, and not `"value"`.
+    fn value(cx: &ReadContext) -> Result<u64> {
         Ok(VALUE.get(cx)?.unwrap_or(0))
     }
 }
-
-export_module!(Counter, name: "counter");

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use quorate_guest::Error;
-use quorate_module_counter::{Command, Counter};
+use quorate_module_counter::{Counter, CounterCalls};
 use quorate_sim::{PayloadKind, Sim};
 
 quorate_sim::native_and_wasm!(
@@ -19,20 +19,18 @@ quorate_sim::native_and_wasm!(
 
 fn commands_answer_the_new_value_and_the_query_the_present_one(start: fn() -> Sim<Counter>) {
     let mut sim = start();
-    let session = sim.session(&[]);
-    assert_eq!(sim.query(()), Ok(0));
-    assert_eq!(sim.call(session, Command::Add(5)), Ok(5));
-    assert_eq!(sim.call(session, Command::Add(2)), Ok(7));
-    assert_eq!(sim.query(()), Ok(7));
-    assert_eq!(sim.call(session, Command::Reset), Ok(0));
-    assert_eq!(sim.query(()), Ok(0));
+    assert_eq!(sim.value(), Ok(0));
+    assert_eq!(sim.add(5), Ok(5));
+    assert_eq!(sim.add(2), Ok(7));
+    assert_eq!(sim.value(), Ok(7));
+    assert_eq!(sim.reset(), Ok(0));
+    assert_eq!(sim.value(), Ok(0));
 }
 
 fn value_stops_at_the_largest_number(start: fn() -> Sim<Counter>) {
     let mut sim = start();
-    let session = sim.session(&[]);
-    sim.call(session, Command::Add(u64::MAX)).unwrap();
-    assert_eq!(sim.call(session, Command::Add(1)), Ok(u64::MAX));
+    sim.add(u64::MAX).unwrap();
+    assert_eq!(sim.add(1), Ok(u64::MAX));
 }
 
 fn payloads_are_json(start: fn() -> Sim<Counter>) {
@@ -49,7 +47,7 @@ fn payloads_are_json(start: fn() -> Sim<Counter>) {
 fn malformed_command_is_an_error_and_changes_nothing(start: fn() -> Sim<Counter>) {
     let mut sim = start();
     let session = sim.session(&[]);
-    sim.call(session, Command::Add(1)).unwrap();
+    sim.add(1).unwrap();
     let before = sim.state();
     for bad in [
         &b""[..],

@@ -1,13 +1,13 @@
 //! Tests of the module, in the simulator.
 
-use quorate_module_empty::{Command, StateMachine};
-use quorate_sim::Sim;
+use quorate_module_empty::{StateMachine, StateMachineCalls};
+use quorate_sim::{Failure, Sim};
 
 #[test]
-fn nothing_changes_nothing() {
+fn nothing_changes_nothing() -> Result<(), Failure> {
     let mut sim = Sim::native::<StateMachine>();
-    let session = sim.session(&[]);
-    assert_eq!(sim.call(session, Command::Nothing), Ok(()));
-    assert_eq!(sim.query(()), Ok(()));
+    sim.nothing()?;
     assert!(sim.state().is_empty());
+    assert_eq!(sim.now()?, sim.time());
+    Ok(())
 }

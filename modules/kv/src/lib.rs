@@ -6,7 +6,7 @@
 //! | `{"get":{"key":"a"}}` | returns the value, in order with the other commands |
 //! | `{"delete":{"key":"a"}}` | deletes a key, and returns `false` if it did not exist |
 //! | `{"compare-and-set":{"key":"a","expected":"1","value":"2"}}` | sets the key if it has this value |
-//! | `{"watch":{"key":"a"}}` | sends the value to this session, now and after every change |
+//! | `{"watch":{"key":"a"}}` | sends the value to this session, now if the key exists, and after every change |
 //! | `{"unwatch":{"key":"a"}}` | ends the watch |
 //!
 //! In compare-and-set, the expected value `null` means that the key must not exist.

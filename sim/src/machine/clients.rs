@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::apply::{Skip, SkipScope};
-use quorate_core::entry::{CommandHeader, NewSession, Operation, RequestNumbering};
+use quorate_core::entry::{
+    CommandHeader, KeyedCommandHeader, NewSession, Operation, RequestNumbering,
+};
 use quorate_core::module_input::tag;
 use quorate_core::query;
 use quorate_core::result::{OperationResult, Refusal, Response};
 use quorate_guest::SessionId;
+use quorate_protocol::v2::KeyLifetime;
 use quorate_protocol::{CreationKey, Generation, RequestId};
 
 use super::{SimMachine, SimResult};
@@ -158,7 +161,31 @@ impl SimMachine {
             },
             payload: payload.to_vec(),
         };
-        let mut done = self.apply(operation)?;
+        self.respond(operation)
+    }
+
+    /// Sends a command without a session, as a client of the HTTP API does.
+    ///
+    /// # Errors
+    /// As [`SimMachine::command`].
+    pub fn command_without_session(&mut self, payload: &[u8]) -> SimResult<Vec<u8>> {
+        let Some(active) = query::active_module(&*self.state)? else {
+            return Ok(Err(Failure::Refused(Refusal::NotReady)));
+        };
+        let key = u128::from(self.index).to_be_bytes();
+        let header = KeyedCommandHeader {
+            key,
+            lifetime: KeyLifetime::Minutes,
+            fingerprint: key,
+            module: active.hash,
+            session: None,
+            client: String::new(),
+        };
+        self.respond(Operation::KeyedCommand { header, payload: payload.to_vec() })
+    }
+
+    fn respond(&mut self, command: Operation) -> SimResult<Vec<u8>> {
+        let mut done = self.apply(command)?;
         Ok(match done.result() {
             OperationResult::Responded { response, .. } => match response {
                 Response::Success(payload) => Ok(payload),

@@ -1,0 +1,141 @@
+//! `#[derive(ModuleError)]`.
+
+use heck::ToKebabCase;
+use proc_macro2::TokenStream;
+use quote::quote;
+use syn::ext::IdentExt;
+use syn::parse::ParseStream;
+use syn::{Data, DeriveInput, Error, Fields, Ident, LitInt, LitStr, Result, Token};
+
+use crate::field::{self, Field};
+
+/// `quorate_guest::Error::RESERVED`.
+const RESERVED_CODES: u32 = 0xffff_0000;
+const EXAMPLE: &str = r#"#[error(code = 1, "the message")]"#;
+
+struct Variant {
+    ident: Ident,
+    name: String,
+    code: u32,
+    message: LitStr,
+    description: String,
+    fields: Vec<Field>,
+}
+
+pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
+    let (variants, mistake) = match variants(input) {
+        Ok(variants) => (variants, None),
+        Err(mistake) => (Vec::new(), Some(mistake.to_compile_error())),
+    };
+    // After a mistake, the traits are implemented without variants, so that no other errors follow.
+    let rest = mistake.is_some().then(|| quote!(_ => ::core::unreachable!(),));
+    let (mut table, mut split, mut join, mut display) = (vec![], vec![], vec![], vec![]);
+    for (index, variant) in variants.iter().enumerate() {
+        let Variant { ident, name, code, message, description, fields } = variant;
+        let idents: Vec<_> = fields.iter().map(|field| &field.ident).collect();
+        let fields = fields.iter().map(Field::describe);
+        table.push(quote!(::quorate_guest::__private::ErrorVariant {
+            name: #name,
+            code: #code,
+            description: #description,
+            fields: &[#(#fields),*],
+        }));
+        split.push(quote!(Self::#ident { #(#idents),* } => {
+            (#index, ::std::vec![#(::quorate_guest::__private::erase(#idents)),*])
+        }));
+        join.push(quote!(#index => Self::#ident { #(#idents: __values.take()),* },));
+        display.push(quote!(Self::#ident { #(#idents),* } => ::core::write!(__f, #message),));
+    }
+    let ident = &input.ident;
+    let (generics, arguments, bounds) = input.generics.split_for_impl();
+    quote! {
+        #mistake
+
+        #[automatically_derived]
+        impl #generics ::quorate_guest::NamedError for #ident #arguments #bounds {
+            const VARIANTS: &'static [::quorate_guest::__private::ErrorVariant] = &[#(#table),*];
+
+            fn split(self) -> (usize, ::std::vec::Vec<::quorate_guest::__private::AnyValue>) {
+                match self { #(#split)* #rest }
+            }
+
+            fn join(__index: usize, __values: &mut ::quorate_guest::__private::Values) -> Self {
+                match __index { #(#join)* _ => ::core::unreachable!() }
+            }
+        }
+
+        #[automatically_derived]
+        impl #generics ::core::fmt::Display for #ident #arguments #bounds {
+            #[allow(unused_variables, reason = "a message need not show all fields")]
+            fn fmt(&self, __f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+                match self { #(#display)* #rest }
+            }
+        }
+
+        #[automatically_derived]
+        impl #generics ::core::convert::From<#ident #arguments> for ::quorate_guest::Error #bounds {
+            fn from(error: #ident #arguments) -> Self {
+                Self::from_named(error)
+            }
+        }
+    }
+}
+
+fn variants(input: &DeriveInput) -> Result<Vec<Variant>> {
+    let data = match &input.data {
+        Data::Enum(data) if input.generics.params.is_empty() && !data.variants.is_empty() => data,
+        _ => {
+            let text =
+                "`ModuleError` needs an enum with at least one variant, and without generics";
+            return Err(Error::new_spanned(&input.ident, text));
+        }
+    };
+    let mut variants: Vec<Variant> = Vec::new();
+    for variant in &data.variants {
+        let ident = variant.ident.clone();
+        let Some(attribute) = variant.attrs.iter().find(|it| it.path().is_ident("error")) else {
+            return Err(Error::new_spanned(ident, format!("this error needs `{EXAMPLE}`")));
+        };
+        let (literal, message) = attribute
+            .parse_args_with(code_and_message)
+            .map_err(|error| Error::new(error.span(), format!("expected `{EXAMPLE}`")))?;
+        let Some(code) = literal.base10_parse().ok().filter(|code| *code < RESERVED_CODES) else {
+            let text = format!("a code must be less than {RESERVED_CODES}");
+            return Err(Error::new_spanned(literal, text));
+        };
+        if let Some(other) = variants.iter().find(|other| other.code == code) {
+            let text = format!("`{}` already has the code {code}", other.ident);
+            return Err(Error::new_spanned(literal, text));
+        }
+        if let Fields::Unnamed(fields) = &variant.fields {
+            let text = format!("the fields of an error need names: `{ident} {{ name: Type }}`");
+            return Err(Error::new_spanned(fields, text));
+        }
+        let fields = variant.fields.iter().filter_map(|field| {
+            let (ident, ty) = (field.ident.clone()?, field.ty.clone());
+            Some(Field { ident, ty, description: field::description(&field.attrs), default: None })
+        });
+        variants.push(Variant {
+            name: ident.unraw().to_string().to_kebab_case(),
+            ident,
+            code,
+            message,
+            description: field::description(&variant.attrs),
+            fields: fields.collect(),
+        });
+    }
+    Ok(variants)
+}
+
+fn code_and_message(input: ParseStream<'_>) -> Result<(LitInt, LitStr)> {
+    let key: Ident = input.parse()?;
+    if key != "code" {
+        return Err(Error::new_spanned(key, "expected `code`"));
+    }
+    input.parse::<Token![=]>()?;
+    let code = input.parse()?;
+    input.parse::<Token![,]>()?;
+    let message = input.parse()?;
+    input.parse::<Option<Token![,]>>()?;
+    Ok((code, message))
+}

@@ -1,0 +1,27 @@
+//! The macros of `quorate-guest`, which exports and documents them.
+//!
+//! They write tables that describe functions and errors, and little else. The code that reads these tables is in
+//! `quorate-guest`, so it is compiled once, and not again after each change of a module.
+
+mod error;
+mod expand;
+mod field;
+mod module;
+
+use proc_macro::TokenStream;
+use syn::parse_macro_input;
+
+#[proc_macro_attribute]
+pub fn module(options: TokenStream, item: TokenStream) -> TokenStream {
+    let mut block = parse_macro_input!(item as syn::ItemImpl);
+    // The rest of a module with a mistake is still expanded. Otherwise each use of it would be another error.
+    let (module, mistakes) = module::Module::take_from(&mut block, options.into());
+    let expanded = expand::module(&module);
+    let mistakes = mistakes.iter().map(syn::Error::to_compile_error);
+    quote::quote!(#(#mistakes)* #block #expanded).into()
+}
+
+#[proc_macro_derive(ModuleError, attributes(error))]
+pub fn module_error(item: TokenStream) -> TokenStream {
+    error::derive(&parse_macro_input!(item as syn::DeriveInput)).into()
+}

@@ -1,0 +1,384 @@
+//! Reads and checks the `impl` block of `#[module]`.
+
+use heck::ToKebabCase;
+use proc_macro2::{Span, TokenStream};
+use quote::{ToTokens, quote, quote_spanned};
+use syn::ext::IdentExt;
+use syn::meta::ParseNestedMeta;
+use syn::parse::{Parse, Parser};
+use syn::spanned::Spanned;
+use syn::{
+    Attribute, Error, FnArg, GenericArgument, Ident, ImplItem, ImplItemFn, ItemImpl, LitInt,
+    LitStr, Meta, Pat, PatType, Path, PathArguments, Result, ReturnType, Signature, Token, Type,
+};
+
+use crate::field::{self, Field};
+
+/// The attributes of hooks, and the parameters that follow the context.
+const HOOKS: [(&str, &[&str]); 8] = [
+    ("init", &["argument: &[u8]"]),
+    ("timer", &["key"]),
+    ("job_failed", &["job"]),
+    ("session_created", &["session: SessionId", "capabilities: &Capabilities"]),
+    (
+        "session_expired",
+        &["session: SessionId", "reason: SessionEnd", "capabilities: &Capabilities"],
+    ),
+    ("request_acknowledged", &["session: SessionId", "up_to: u64"]),
+    ("migrate", &["step: MigrationStep"]),
+    ("migrate_down", &["step: MigrationStep"]),
+];
+
+pub(crate) struct Module {
+    pub(crate) ty: Type,
+    pub(crate) name: Option<LitStr>,
+    pub(crate) state_version: u32,
+    pub(crate) collections: Vec<Path>,
+    pub(crate) error: Option<Type>,
+    pub(crate) request: Option<Type>,
+    pub(crate) commands: Vec<Function>,
+    pub(crate) queries: Vec<Function>,
+    pub(crate) hooks: Vec<Hook>,
+}
+
+/// A command or query.
+pub(crate) struct Function {
+    pub(crate) ident: Ident,
+    /// The name for clients.
+    pub(crate) name: String,
+    pub(crate) aliases: Vec<String>,
+    pub(crate) form: Form,
+    pub(crate) description: String,
+    pub(crate) parameters: Vec<Field>,
+    pub(crate) result: Type,
+}
+
+/// As `quorate_guest::__private::Form`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    Fields,
+    Transparent,
+    Unnamed,
+}
+
+pub(crate) struct Hook {
+    /// The name of the attribute.
+    pub(crate) kind: &'static str,
+    pub(crate) ident: Ident,
+    /// The timers or jobs that the hook serves, or the other state version of a migration.
+    pub(crate) subject: TokenStream,
+    /// The places of the parameters after the context.
+    pub(crate) parameters: Vec<Span>,
+    pub(crate) result: Type,
+}
+
+impl Module {
+    /// Reads the module, and removes its attributes from `block`. Leaves out the functions with a mistake.
+    pub(crate) fn take_from(block: &mut ItemImpl, options: TokenStream) -> (Self, Vec<Error>) {
+        let mut module = Self {
+            ty: (*block.self_ty).clone(),
+            name: None,
+            state_version: 1,
+            collections: Vec::new(),
+            error: None,
+            request: None,
+            commands: Vec::new(),
+            queries: Vec::new(),
+            hooks: Vec::new(),
+        };
+        let mut mistakes = Vec::new();
+        mistakes.extend(syn::meta::parser(|option| module.set(&option)).parse2(options).err());
+        if block.trait_.is_some() || !block.generics.params.is_empty() {
+            let text = "`#[module]` belongs on a plain `impl Name`, without a trait or generics";
+            mistakes.push(Error::new_spanned(&block.self_ty, text));
+        }
+        for item in &mut block.items {
+            if let ImplItem::Fn(function) = item {
+                mistakes.extend(module.add(function).err());
+                remove_attributes(function);
+            }
+        }
+        (module, mistakes)
+    }
+
+    fn set(&mut self, option: &ParseNestedMeta<'_>) -> Result<()> {
+        match text_of(&option.path).as_str() {
+            "name" => self.name = Some(option.value()?.parse()?),
+            "state_version" => self.state_version = state_version(option)?,
+            "error" => self.error = Some(option.value()?.parse()?),
+            "request" => self.request = Some(option.value()?.parse()?),
+            "collections" => {
+                let list;
+                syn::parenthesized!(list in option.input);
+                self.collections.extend(list.parse_terminated(Path::parse, Token![,])?);
+            }
+            _ => {
+                let text = "expected `name`, `state_version`, `collections`, `error` or `request`";
+                return Err(option.error(text));
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, function: &ImplItemFn) -> Result<()> {
+        let mut attributes = function.attrs.iter().filter(|attribute| is_ours(attribute));
+        let Some(attribute) = attributes.next() else { return Ok(()) };
+        if let Some(second) = attributes.next() {
+            let text = "a function can have only one of these attributes";
+            return Err(Error::new_spanned(second, text));
+        }
+        let kind = text_of(attribute.path());
+        let parameters = parameters(&function.sig, &kind)?;
+        if let Some((kind, offered)) = HOOKS.iter().find(|(hook, _)| *hook == kind) {
+            let hook = Hook::parse(kind, offered, attribute, &function.sig, &parameters)?;
+            return self.add_hook(hook, attribute);
+        }
+        let function = Function::parse(attribute, function, &parameters)?;
+        let others = if kind == "query" { &mut self.queries } else { &mut self.commands };
+        for other in others.iter() {
+            if let Some(name) = function.names().find(|name| other.names().any(|it| it == *name)) {
+                let text = format!("the {kind} `{}` already has the name `{name}`", other.ident);
+                return Err(Error::new_spanned(&function.ident, text));
+            }
+            if let Some(unnamed) = [other, &function].iter().find(|it| it.form == Form::Unnamed) {
+                let text =
+                    format!("with a second {kind}, each needs a name: remove `unnamed` here");
+                return Err(Error::new_spanned(&unnamed.ident, text));
+            }
+        }
+        others.push(function);
+        Ok(())
+    }
+
+    fn add_hook(&mut self, hook: Hook, attribute: &Attribute) -> Result<()> {
+        let subject = hook.subject.to_string();
+        let is_same =
+            |other: &&Hook| other.kind == hook.kind && other.subject.to_string() == subject;
+        if let Some(other) = self.hooks.iter().find(is_same) {
+            let text = format!("`{}` already has this attribute", other.ident);
+            return Err(Error::new_spanned(attribute, text));
+        }
+        let version = self.state_version;
+        if hook.kind.starts_with("migrate") && subject == quote!(#version).to_string() {
+            let text = format!(
+                "the module itself has state version {version}; increase `state_version` in `#[module]`"
+            );
+            return Err(Error::new_spanned(attribute, text));
+        }
+        self.hooks.push(hook);
+        Ok(())
+    }
+}
+
+impl Function {
+    fn parse(attribute: &Attribute, item: &ImplItemFn, parameters: &[&PatType]) -> Result<Self> {
+        let ident = item.sig.ident.clone();
+        let mut function = Self {
+            name: ident.unraw().to_string().to_kebab_case(),
+            ident,
+            aliases: Vec::new(),
+            form: Form::Fields,
+            description: field::description(&item.attrs),
+            parameters: parameters.iter().copied().map(parameter).collect::<Result<_>>()?,
+            result: result(&item.sig)?,
+        };
+        if !matches!(attribute.meta, Meta::Path(_)) {
+            attribute.parse_nested_meta(|option| function.set(&option))?;
+        }
+        let mistake = match (function.form, parameters.len()) {
+            (Form::Transparent, 0 | 2..) => "`transparent` needs one parameter after the context",
+            (Form::Unnamed, 2..) => "`unnamed` allows only one parameter after the context",
+            _ => return Ok(function),
+        };
+        Err(Error::new_spanned(attribute, mistake))
+    }
+
+    fn set(&mut self, option: &ParseNestedMeta<'_>) -> Result<()> {
+        match text_of(&option.path).as_str() {
+            "name" => self.name = option.value()?.parse::<LitStr>()?.value(),
+            "alias" => self.aliases.push(option.value()?.parse::<LitStr>()?.value()),
+            "transparent" => self.form = Form::Transparent,
+            "unnamed" => self.form = Form::Unnamed,
+            _ => return Err(option.error("expected `name`, `alias`, `transparent` or `unnamed`")),
+        }
+        Ok(())
+    }
+
+    fn names(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.name).chain(&self.aliases)
+    }
+}
+
+impl Hook {
+    fn parse(
+        kind: &'static str,
+        offered: &[&str],
+        attribute: &Attribute,
+        signature: &Signature,
+        parameters: &[&PatType],
+    ) -> Result<Self> {
+        let expected =
+            |form: &str| Error::new_spanned(attribute, format!("expected `#[{kind}{form}]`"));
+        let collection = |form| attribute.parse_args::<Path>().map_err(|_| expected(form));
+        let version = |key: &str| {
+            let mut version = None;
+            let parsed = attribute.parse_nested_meta(|option| {
+                if version.replace(state_version(&option)?).is_some() || !option.path.is_ident(key)
+                {
+                    return Err(option.error("unexpected option"));
+                }
+                Ok(())
+            });
+            parsed.ok().and(version).ok_or_else(|| expected(&format!("({key} = 1)")))
+        };
+        let subject = match kind {
+            "timer" => collection("(TIMERS)")?.to_token_stream(),
+            "job_failed" => collection("(JOBS)")?.to_token_stream(),
+            "migrate" => version("from")?.to_token_stream(),
+            "migrate_down" => version("to")?.to_token_stream(),
+            _ if matches!(attribute.meta, Meta::Path(_)) => TokenStream::new(),
+            _ => return Err(expected("")),
+        };
+        if let Some(extra) = parameters.get(offered.len()) {
+            let text = format!("`#[{kind}]` gets only `cx, {}`", offered.join(", "));
+            return Err(Error::new_spanned(extra, text));
+        }
+        let result = result(signature)?;
+        if !kind.starts_with("migrate") && !is_unit(&result) {
+            let text = format!("`#[{kind}]` returns `Result<()>`");
+            return Err(Error::new_spanned(result, text));
+        }
+        let parameters = parameters.iter().map(|parameter| parameter.ty.span()).collect();
+        Ok(Self { kind, ident: signature.ident.clone(), subject, parameters, result })
+    }
+}
+
+fn text_of(path: &Path) -> String {
+    path.get_ident().map(Ident::to_string).unwrap_or_default()
+}
+
+fn is_ours(attribute: &Attribute) -> bool {
+    let name = text_of(attribute.path());
+    name == "command" || name == "query" || HOOKS.iter().any(|(hook, _)| *hook == name)
+}
+
+/// Removes the attributes that the compiler does not know.
+fn remove_attributes(function: &mut ImplItemFn) {
+    if !function.attrs.iter().any(is_ours) {
+        return;
+    }
+    function.attrs.retain(|attribute| !is_ours(attribute));
+    // Admission limits the size of a function, so the dispatcher must not contain all others.
+    function.attrs.push(syn::parse_quote!(#[inline(never)]));
+    for input in &mut function.sig.inputs {
+        if let FnArg::Typed(parameter) = input {
+            parameter
+                .attrs
+                .retain(|it| !it.path().is_ident("doc") && !it.path().is_ident("default"));
+        }
+    }
+}
+
+fn state_version(option: &ParseNestedMeta<'_>) -> Result<u32> {
+    let literal: LitInt = option.value()?.parse()?;
+    match literal.base10_parse()? {
+        0 => Err(Error::new_spanned(literal, "state versions start at 1")),
+        version => Ok(version),
+    }
+}
+
+/// Checks the signature up to the context, and returns the parameters after it.
+fn parameters<'a>(signature: &'a Signature, kind: &str) -> Result<Vec<&'a PatType>> {
+    if let Some(keyword) = signature.asyncness {
+        return Err(Error::new_spanned(keyword, "a module cannot wait; use a timer or a job"));
+    }
+    if let Some(generic) = signature.generics.type_params().next() {
+        return Err(Error::new_spanned(generic, "this function cannot be generic"));
+    }
+    if let Some(receiver) = signature.receiver() {
+        let text = "a module has no `self`; keep its data in collections";
+        return Err(Error::new_spanned(receiver, text));
+    }
+    let mut parameters = signature.inputs.iter().filter_map(|input| match input {
+        FnArg::Typed(parameter) => Some(parameter),
+        FnArg::Receiver(_) => None,
+    });
+    let (expected, text) = match kind {
+        "query" => (
+            (false, "ReadContext"),
+            "a query only reads, so its first parameter is `cx: &ReadContext`",
+        ),
+        _ => ((true, "Context"), "the first parameter must be `cx: &mut Context<Self>`"),
+    };
+    let Some(context) = parameters.next() else {
+        return Err(Error::new_spanned(&signature.ident, text));
+    };
+    match ungrouped(&context.ty) {
+        Type::Reference(it)
+            if it.mutability.is_some() == expected.0 && is_named(&it.elem, expected.1) =>
+        {
+            Ok(parameters.collect())
+        }
+        other => Err(Error::new_spanned(other, text)),
+    }
+}
+
+fn parameter(parameter: &PatType) -> Result<Field> {
+    let Pat::Ident(pattern) = &*parameter.pat else {
+        let text = "a parameter needs a plain name, because clients send it by this name";
+        return Err(Error::new_spanned(&parameter.pat, text));
+    };
+    let ty = ungrouped(&parameter.ty);
+    if let Type::Reference(_) | Type::ImplTrait(_) = ty {
+        let text = "a parameter needs an owned type, such as `String` or `Vec<T>`";
+        return Err(Error::new_spanned(ty, text));
+    }
+    let default = match parameter.attrs.iter().find(|it| it.path().is_ident("default")) {
+        None => None,
+        Some(attribute) if matches!(attribute.meta, Meta::Path(_)) => {
+            Some(quote_spanned!(ty.span()=> ::core::default::Default::default()))
+        }
+        Some(attribute) => Some(attribute.meta.require_list()?.tokens.clone()),
+    };
+    let description = field::description(&parameter.attrs);
+    Ok(Field { ident: pattern.ident.clone(), ty: ty.clone(), description, default })
+}
+
+/// Returns `T` of a function that returns `Result<T>`.
+fn result(signature: &Signature) -> Result<Type> {
+    let text = "this function must return `Result<T>`, or `Result<()>` if it has no result";
+    let ReturnType::Type(_, ty) = &signature.output else {
+        return Err(Error::new_spanned(&signature.ident, text));
+    };
+    if let Some(last) = last_segment(ty)
+        && last.ident == "Result"
+        && let PathArguments::AngleBracketed(arguments) = &last.arguments
+        && let Some(GenericArgument::Type(result)) = arguments.args.first()
+    {
+        return Ok(result.clone());
+    }
+    Err(Error::new_spanned(ty, text))
+}
+
+/// Removes the invisible group around a type that comes from `macro_rules!`.
+fn ungrouped(ty: &Type) -> &Type {
+    match ty {
+        Type::Group(group) => ungrouped(&group.elem),
+        other => other,
+    }
+}
+
+pub(crate) fn last_segment(ty: &Type) -> Option<&syn::PathSegment> {
+    match ungrouped(ty) {
+        Type::Path(ty) => ty.path.segments.last(),
+        _ => None,
+    }
+}
+
+pub(crate) fn is_named(ty: &Type, name: &str) -> bool {
+    last_segment(ty).is_some_and(|last| last.ident == name)
+}
+
+pub(crate) fn is_unit(ty: &Type) -> bool {
+    matches!(ungrouped(ty), Type::Tuple(tuple) if tuple.elems.is_empty())
+}

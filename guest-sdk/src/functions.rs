@@ -1,0 +1,94 @@
+//! The tables that `#[module]` and `#[derive(ModuleError)]` write, and the code that reads them.
+//!
+//! Values travel as `Box<dyn Any>`. So a module compiles a little code for each type that it uses, and none
+//! for each function. Derived serde code for all commands would take most of the time of a build.
+
+mod call;
+mod caller;
+pub(crate) mod checks;
+#[cfg(feature = "schema")]
+pub(crate) mod schema;
+mod value;
+
+pub use call::{Call, Reply};
+pub use caller::{Caller, TypedCall};
+pub use value::{AnyValue, Field, Payload, ValueType, Values, erase};
+pub(crate) use value::{FieldsJson, decode_fields};
+
+use std::any::Any;
+
+use crate::context::ReadContext;
+use crate::error::Result;
+use crate::host::Level;
+use crate::module::Timer;
+
+/// The functions and errors of a module.
+#[derive(Debug, Clone, Copy)]
+pub struct Definition {
+    /// In the order of the source.
+    pub commands: &'static [Function],
+    /// In the order of the source.
+    pub queries: &'static [Function],
+    /// The variants of the module's error type.
+    pub errors: &'static [ErrorVariant],
+}
+
+/// A command or query.
+#[derive(Debug)]
+pub struct Function {
+    /// The name for clients.
+    pub name: &'static str,
+    /// Earlier names, which clients may still use.
+    pub aliases: &'static [&'static str],
+    /// The JSON of a call.
+    pub form: Form,
+    /// The doc comment.
+    pub description: &'static str,
+    /// The parameters after the context.
+    pub parameters: &'static [Field],
+    /// `T` of `Result<T>`.
+    pub result: ValueType,
+}
+
+/// The JSON of a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    /// `{"name":{"parameter":5}}`, or `"name"` without parameters.
+    Fields,
+    /// `{"name":5}`.
+    Transparent,
+    /// `5`, or `null` without a parameter. The module has no other function of this kind.
+    Unnamed,
+}
+
+/// A variant of a [`NamedError`](crate::NamedError).
+#[derive(Debug)]
+pub struct ErrorVariant {
+    /// The name for clients.
+    pub name: &'static str,
+    /// See [`Error::code`](crate::Error::code).
+    pub code: u32,
+    /// The doc comment.
+    pub description: &'static str,
+    /// In the order of the source.
+    pub fields: &'static [Field],
+}
+
+impl Function {
+    /// Encodes the result of this function.
+    ///
+    /// # Errors
+    /// [`Error::NOT_ENCODABLE`](crate::Error::NOT_ENCODABLE).
+    pub fn reply(&self, result: &dyn Any) -> Result<Reply> {
+        self.result.encode(result).map(Reply).map_err(|error| crate::codec::not_json(&error))
+    }
+}
+
+/// Drops a timer that has no function. An earlier version of the module may have set it.
+pub fn ignore_timer(cx: &ReadContext, timer: &Timer<'_>) {
+    let name = timer.key.split(|byte| *byte == 0).next().unwrap_or_default().escape_ascii();
+    cx.log(
+        Level::Warn,
+        format_args!("a timer of \"{name}\" fired, but no function has #[timer] for it"),
+    );
+}

@@ -1,0 +1,59 @@
+//! The link between the methods that `#[module]` writes and those who send calls.
+
+use std::marker::PhantomData;
+
+use super::{ValueType, Values};
+use crate::codec::Malformed;
+use crate::error::Result;
+use crate::module::Module;
+
+/// Sends calls to module `M`. The simulator and the Rust client implement this trait.
+///
+/// For `impl Bank`, [`#[module]`](macro@crate::module) writes the trait `BankCalls`. It gives each `Caller<Bank>` a
+/// method for each command and query.
+pub trait Caller<M: Module>: Sized {
+    /// The return type of a command whose result is `T`.
+    type Response<T: Send + 'static>;
+    /// The return type of a query whose result is `T`.
+    type Answer<T: Send + 'static>;
+
+    /// Sends a command.
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Response<T>;
+
+    /// Sends a query.
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Self::Answer<T>;
+}
+
+/// An encoded command or query whose result is `T`.
+#[derive(Debug)]
+pub struct TypedCall<T> {
+    payload: Result<Vec<u8>>,
+    result: &'static ValueType,
+    result_type: PhantomData<fn() -> T>,
+}
+
+impl<T> TypedCall<T> {
+    pub(super) fn new(payload: Result<Vec<u8>>, result: &'static ValueType) -> Self {
+        Self { payload, result, result_type: PhantomData }
+    }
+}
+
+impl<T: 'static> TypedCall<T> {
+    /// Returns the bytes to send.
+    ///
+    /// # Errors
+    /// [`Error::NOT_ENCODABLE`](crate::Error::NOT_ENCODABLE) if an argument has no JSON.
+    pub fn payload(&self) -> Result<Vec<u8>> {
+        self.payload.clone()
+    }
+
+    /// Decodes the response or answer.
+    ///
+    /// # Errors
+    /// [`Malformed`] if `bytes` are not a `T`.
+    pub fn decode(&self, bytes: &[u8]) -> Result<T, Malformed> {
+        let json = str::from_utf8(bytes).map_err(|error| Malformed::new(error.to_string()))?;
+        let result = self.result.decode(json).map_err(Malformed::new)?;
+        Ok(Values::new(vec![result]).take())
+    }
+}

@@ -1,0 +1,167 @@
+//! Values whose type is known only to a table, and their JSON.
+
+use std::any::Any;
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
+use serde::ser::{Error as _, SerializeMap};
+use serde::{Serialize, Serializer};
+use serde_json::value::RawValue;
+
+/// A type that can be a parameter, a result, or a field of an error.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be sent between a module and its clients",
+    label = "needs `Serialize`, `Deserialize` and `JsonSchema`",
+    note = "add `#[derive(Serialize, Deserialize, JsonSchema)]` to your type",
+    note = "dates, decimals and bytes need the features `chrono`, `decimal` and `bytes` of quorate-guest"
+)]
+pub trait Payload: Serialize + DeserializeOwned + JsonSchema + Send + 'static {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned + JsonSchema + Send + 'static> Payload for T {}
+
+/// A value of any type.
+pub type AnyValue = Box<dyn Any + Send>;
+
+const SAME_TYPE: &str = "the macro puts the type of each value into the table";
+
+/// Hides the type of a value.
+pub fn erase<T: Any + Send>(value: T) -> AnyValue {
+    Box::new(value)
+}
+
+/// The values of some fields, in the order of the fields.
+#[derive(Debug)]
+pub struct Values(std::vec::IntoIter<AnyValue>);
+
+impl Values {
+    pub(crate) fn new(values: Vec<AnyValue>) -> Self {
+        Self(values.into_iter())
+    }
+
+    /// Returns the next value.
+    ///
+    /// # Panics
+    /// If there is none, or if it has another type.
+    pub fn take<T: Any>(&mut self) -> T {
+        *self.0.next().and_then(|value| value.downcast().ok()).expect(SAME_TYPE)
+    }
+}
+
+/// The functions of one [`Payload`] type.
+#[derive(Debug)]
+pub struct ValueType {
+    encode: fn(&dyn Any) -> serde_json::Result<Box<RawValue>>,
+    decode: fn(&str) -> serde_json::Result<AnyValue>,
+    #[cfg(feature = "schema")]
+    pub(super) schema: fn(&mut schemars::SchemaGenerator) -> schemars::Schema,
+}
+
+impl ValueType {
+    /// Describes the type of a field.
+    pub const fn of<T: Payload>() -> Self {
+        Self::with_decoder::<T>(|json| serde_json::from_str::<T>(json).map(erase))
+    }
+
+    /// Describes the type of a result. Only clients decode results, so WebAssembly gets no code for it.
+    pub const fn of_result<T: Payload>() -> Self {
+        #[cfg(target_arch = "wasm32")]
+        return Self::with_decoder::<T>(|_| Err(serde_json::Error::custom("not in a module")));
+        #[cfg(not(target_arch = "wasm32"))]
+        Self::of::<T>()
+    }
+
+    const fn with_decoder<T: Payload>(decode: fn(&str) -> serde_json::Result<AnyValue>) -> Self {
+        Self {
+            encode: |value| {
+                serde_json::value::to_raw_value(value.downcast_ref::<T>().expect(SAME_TYPE))
+            },
+            decode,
+            #[cfg(feature = "schema")]
+            schema: schemars::SchemaGenerator::subschema_for::<T>,
+        }
+    }
+
+    pub(super) fn encode(&self, value: &dyn Any) -> serde_json::Result<Box<RawValue>> {
+        (self.encode)(value)
+    }
+
+    /// Returns the reason if `json` is not of this type.
+    pub(super) fn decode(&self, json: &str) -> Result<AnyValue, String> {
+        (self.decode)(json).map_err(|error| {
+            // The position counts from the start of this value, which the client does not know.
+            let position = format!(" at line {} column {}", error.line(), error.column());
+            let reason = error.to_string();
+            reason.strip_suffix(&position).unwrap_or(&reason).to_owned()
+        })
+    }
+}
+
+/// A parameter of a function, or a field of an error.
+#[derive(Debug)]
+pub struct Field {
+    /// The name in Rust and in JSON.
+    pub name: &'static str,
+    /// The doc comment.
+    pub description: &'static str,
+    /// The type.
+    pub ty: ValueType,
+    /// Returns the value of `#[default]`.
+    pub default: Option<fn() -> AnyValue>,
+}
+
+impl Field {
+    /// Returns the value if the field is left out: its default, or the `None` of an `Option`.
+    pub(super) fn when_absent(&self) -> Option<AnyValue> {
+        self.default.map(|default| default()).or_else(|| (self.ty.decode)("null").ok())
+    }
+}
+
+/// Decodes the values of `fields`. `json_of` returns the JSON of the field with an index.
+pub(crate) fn decode_fields<'a>(
+    fields: &[Field],
+    json_of: &dyn Fn(usize) -> Option<&'a RawValue>,
+) -> Result<Vec<AnyValue>, String> {
+    let decode = |(index, field): (usize, &Field)| {
+        let name = field.name;
+        match json_of(index) {
+            Some(json) => {
+                field.ty.decode(json.get()).map_err(|why| format!("{why}, in the field `{name}`"))
+            }
+            None => field.when_absent().ok_or_else(|| format!("missing field `{name}`")),
+        }
+    };
+    fields.iter().enumerate().map(decode).collect()
+}
+
+/// Fields and their values, which are serialized as an object.
+pub(crate) struct FieldsJson<'a>(pub(crate) &'a [Field], pub(crate) &'a [AnyValue]);
+
+impl Serialize for FieldsJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_map(Some(self.0.len()))?;
+        for (field, value) in self.0.iter().zip(self.1) {
+            let json = field.ty.encode(&**value).map_err(S::Error::custom)?;
+            object.serialize_entry(field.name, &json)?;
+        }
+        object.end()
+    }
+}
+
+/// Names, which are shown as serde shows the variants or fields that it expected.
+pub(super) struct Expected<I>(pub(super) I);
+
+impl<I: Iterator<Item = &'static str> + Clone> fmt::Display for Expected<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut names = self.0.clone();
+        match (names.next(), names.clone().next()) {
+            (None, _) => f.write_str("there are none"),
+            (Some(only), None) => write!(f, "expected `{only}`"),
+            (Some(first), Some(_)) => {
+                write!(f, "expected one of `{first}`")?;
+                names.try_for_each(|name| write!(f, ", `{name}`"))
+            }
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Bytes and dates, for the features `bytes` and `chrono`.
+
+#[cfg(feature = "bytes")]
+pub(crate) mod bytes {
+    use std::borrow::Cow;
+    use std::ops::Deref;
+
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+    use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+    use crate::store::{EncodeKey, Key};
+
+    /// Bytes that are a base64 string in JSON, where a `Vec<u8>` is a list of numbers.
+    #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub struct Bytes(pub Vec<u8>);
+
+    impl From<Vec<u8>> for Bytes {
+        fn from(bytes: Vec<u8>) -> Self {
+            Self(bytes)
+        }
+    }
+
+    impl Deref for Bytes {
+        type Target = [u8];
+
+        fn deref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+
+    impl Serialize for Bytes {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            if serializer.is_human_readable() {
+                serializer.serialize_str(&STANDARD.encode(&self.0))
+            } else {
+                self.0.serialize(serializer)
+            }
+        }
+    }
+
+    impl<'de> Deserialize<'de> for Bytes {
+        fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+            if !deserializer.is_human_readable() {
+                return Vec::deserialize(deserializer).map(Self);
+            }
+            let bytes = STANDARD.decode(String::deserialize(deserializer)?);
+            bytes.map(Self).map_err(|error| de::Error::custom(format!("not base64: {error}")))
+        }
+    }
+
+    impl JsonSchema for Bytes {
+        fn inline_schema() -> bool {
+            true
+        }
+
+        fn schema_name() -> Cow<'static, str> {
+            "Bytes".into()
+        }
+
+        fn json_schema(_: &mut SchemaGenerator) -> Schema {
+            json_schema!({ "type": "string", "contentEncoding": "base64" })
+        }
+    }
+
+    impl EncodeKey for Bytes {
+        fn encode(&self, out: &mut Vec<u8>) {
+            self.0.encode(out);
+        }
+    }
+
+    impl Key for Bytes {
+        fn decode(encoded: &mut &[u8]) -> Option<Self> {
+            Vec::decode(encoded).map(Self)
+        }
+    }
+}
+
+#[cfg(feature = "chrono")]
+mod dates {
+    use chrono::{DateTime, Datelike, NaiveDate, Utc};
+
+    use crate::session::Timestamp;
+    use crate::store::{EncodeKey, Key};
+
+    /// A time after the last `DateTime` becomes the last one.
+    impl From<Timestamp> for DateTime<Utc> {
+        fn from(time: Timestamp) -> Self {
+            let micros = i64::try_from(time.as_micros()).ok();
+            micros.and_then(Self::from_timestamp_micros).unwrap_or(Self::MAX_UTC)
+        }
+    }
+
+    /// A time before 1970 becomes the start of 1970.
+    impl From<DateTime<Utc>> for Timestamp {
+        fn from(time: DateTime<Utc>) -> Self {
+            Self::from_micros(time.timestamp_micros().try_into().unwrap_or(0))
+        }
+    }
+
+    impl EncodeKey for NaiveDate {
+        fn encode(&self, out: &mut Vec<u8>) {
+            self.num_days_from_ce().encode(out);
+        }
+    }
+
+    impl Key for NaiveDate {
+        fn decode(encoded: &mut &[u8]) -> Option<Self> {
+            Self::from_num_days_from_ce_opt(i32::decode(encoded)?)
+        }
+    }
+
+    impl EncodeKey for DateTime<Utc> {
+        fn encode(&self, out: &mut Vec<u8>) {
+            (self.timestamp(), self.timestamp_subsec_nanos()).encode(out);
+        }
+    }
+
+    impl Key for DateTime<Utc> {
+        fn decode(encoded: &mut &[u8]) -> Option<Self> {
+            let (seconds, nanos) = Key::decode(encoded)?;
+            Self::from_timestamp(seconds, nanos)
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Tests of the module, in the simulator.
+
+use quorate_module_kv_template::{Entry, Kv, KvCalls, KvError};
+use quorate_sim::{Failure, Sim};
+
+fn entry(key: &str, value: Option<&str>) -> Entry {
+    Entry { key: key.to_owned(), value: value.map(str::to_owned) }
+}
+
+#[test]
+fn compare_and_set_needs_the_present_value() -> Result<(), Failure> {
+    let mut sim = Sim::native::<Kv>();
+    sim.compare_and_set("a", None, "1")?;
+    let mismatch = KvError::Mismatch { actual: Some("1".to_owned()) };
+    assert_eq!(sim.compare_and_set("a", None, "2"), Err(mismatch.into()));
+    assert_eq!(sim.get("a")?.as_deref(), Some("1"));
+    Ok(())
+}
+
+#[test]
+fn watch_reports_each_change() -> Result<(), Failure> {
+    let mut sim = Sim::native::<Kv>();
+    let watcher = sim.session(&[]);
+    sim.by(watcher).watch("a")?;
+    sim.set("a", "1")?;
+    assert!(sim.delete("a")?);
+    sim.by(watcher).unwatch("a")?;
+    sim.set("a", "2")?;
+    assert_eq!(sim.requests(watcher), [entry("a", None), entry("a", Some("1")), entry("a", None)]);
+    Ok(())
+}
+
+#[test]
+fn range_has_pages() -> Result<(), Failure> {
+    let mut sim = Sim::native::<Kv>();
+    for key in ["a", "b", "c"] {
+        sim.set(key, "1")?;
+    }
+    let first = sim.range("b", None, 1)?;
+    assert_eq!(first.items, [entry("b", Some("1"))]);
+    assert_eq!(sim.range("b", first.next, 5)?.items, [entry("c", Some("1"))]);
+    Ok(())
+}

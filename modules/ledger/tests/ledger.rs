@@ -1,0 +1,103 @@
+//! Tests of the module, in the simulator.
+
+use std::time::Duration;
+
+use quorate_guest::Error;
+use quorate_module_ledger::{Account, Ledger, LedgerCalls, LedgerError, Movement, PAYOUT_CLIENT};
+use quorate_sim::{Failure, Sim};
+
+const WORKER: [(&str, &str); 2] = [("payouts", "v1"), ("quorate.client", PAYOUT_CLIENT)];
+
+/// Starts a ledger in which Ann has 100, and Bob nothing.
+fn start() -> Result<Sim<Ledger>, Failure> {
+    let mut sim = Sim::native::<Ledger>();
+    sim.open("ann")?;
+    sim.open("bob")?;
+    sim.deposit("ann", 100)?;
+    Ok(sim)
+}
+
+#[test]
+fn transfer_moves_all_or_nothing() -> Result<(), Failure> {
+    let mut sim = start()?;
+    assert_eq!(sim.transfer("ann", "bob", 30)?, 70);
+    assert_eq!(sim.transfer("ann", "ann", 70)?, 70);
+    let too_much = LedgerError::InsufficientFunds { available: 70 };
+    assert_eq!(sim.transfer("ann", "bob", 71), Err(too_much.into()));
+    let unknown = LedgerError::NoSuchAccount { account: "eve".to_owned() };
+    assert_eq!(sim.transfer("ann", "eve", 1), Err(unknown.into()));
+    assert_eq!(sim.balance("ann")?, Account { available: 70, held: 0 });
+    assert_eq!(sim.balance("bob")?, Account { available: 30, held: 0 });
+    Ok(())
+}
+
+#[test]
+fn invalid_names_and_amounts_are_refused() -> Result<(), Failure> {
+    let mut sim = start()?;
+    assert_eq!(sim.open("ann"), Err(LedgerError::AccountExists.into()));
+    assert_eq!(sim.open(""), Err(LedgerError::InvalidName.into()));
+    assert_eq!(sim.transfer("ann", "bob", 0), Err(LedgerError::InvalidAmount.into()));
+    sim.hold("ann", 100, 60)?;
+    assert_eq!(sim.deposit("ann", u64::MAX), Err(LedgerError::InvalidAmount.into()));
+    Ok(())
+}
+
+#[test]
+fn hold_is_captured_once_or_expires() -> Result<(), Failure> {
+    let mut sim = start()?;
+    let (captured, expired) = (sim.hold("ann", 10, 60)?, sim.hold("ann", 20, 60)?);
+    assert_eq!(sim.balance("ann")?, Account { available: 70, held: 30 });
+    sim.capture(captured, "bob")?;
+    sim.advance(Duration::from_secs(60));
+    for hold in [captured, expired] {
+        assert_eq!(sim.capture(hold, "bob"), Err(LedgerError::NoSuchHold.into()));
+    }
+    assert_eq!(sim.balance("ann")?, Account { available: 90, held: 0 });
+    assert_eq!(sim.failed_hooks(), []);
+    Ok(())
+}
+
+#[test]
+fn statement_has_pages_with_the_newest_entry_first() -> Result<(), Failure> {
+    let mut sim = start()?;
+    sim.transfer("ann", "bob", 1)?;
+    sim.transfer("ann", "bob", 2)?;
+    let first = sim.statement("ann", None, 2)?;
+    assert_eq!(first.items.iter().map(|entry| entry.amount).collect::<Vec<_>>(), [2, 1]);
+    let last = sim.statement("ann", first.next, 2)?;
+    assert_eq!(last.items[0].movement, Movement::Deposit);
+    assert_eq!((last.items.len(), last.next), (1, None));
+    Ok(())
+}
+
+#[test]
+fn only_the_payout_client_does_payouts() -> Result<(), Failure> {
+    let mut sim = start()?;
+    for claimed in [&[("payouts", "v1")][..], &[("payouts", "v1"), ("quorate.client", "shop")]] {
+        let refused = sim.try_session(claimed).err().and_then(|failure| failure.error());
+        assert_eq!(refused, Some(LedgerError::NotThePayoutClient));
+    }
+    let (worker, stranger) = (sim.session(&WORKER), sim.session(&[]));
+    let job = sim.pay_out("ann", 40, "DE00")?;
+    assert_eq!(sim.requests(worker)[0].payload.amount, 40);
+    let refused = sim.by(stranger).done(job, "forged");
+    assert_eq!(refused.map_err(|failure| failure.code()), Err(Some(Error::NOT_ASSIGNED)));
+    sim.by(worker).done(job, "ref-1")?;
+    assert_eq!(sim.balance("ann")?, Account { available: 60, held: 0 });
+    Ok(())
+}
+
+#[test]
+fn money_returns_after_the_last_attempt_of_a_payout() -> Result<(), Failure> {
+    let mut sim = start()?;
+    let worker = sim.session(&WORKER);
+    let job = sim.pay_out("ann", 40, "DE00")?;
+    for attempt in 0..10 {
+        assert_eq!(sim.balance("ann")?, Account { available: 60, held: 40 });
+        sim.by(worker).failed(job, "the bank is closed")?;
+        // The backoff is 1 s, 2 s, 4 s and so on, up to a minute.
+        sim.advance(Duration::from_secs((1 << attempt).min(60)));
+    }
+    assert_eq!(sim.balance("ann")?, Account { available: 100, held: 0 });
+    Ok(())
+}

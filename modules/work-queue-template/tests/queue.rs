@@ -1,0 +1,31 @@
+//! Tests of the module, in the simulator.
+
+use std::time::Duration;
+
+use quorate_module_work_queue_template::{JobStatus, RESULT_TIME, WorkQueue, WorkQueueCalls};
+use quorate_sim::{Failure, Sim};
+
+#[test]
+fn failed_job_is_tried_again_and_its_result_is_kept_for_a_while() -> Result<(), Failure> {
+    let mut sim = Sim::native::<WorkQueue>();
+    let worker = sim.session(&[("resize", "v1")]);
+    let job = sim.submit("resize=v1", "cat.png", 2)?;
+    sim.by(worker).failed(job, "out of memory")?;
+    sim.advance(Duration::from_secs(1));
+    assert_eq!(sim.requests(worker)[1].attempt, 2);
+    sim.by(worker).done(job, "small-cat.png")?;
+    assert_eq!(sim.job(job)?, JobStatus::Done("small-cat.png".to_owned()));
+    sim.advance(RESULT_TIME);
+    assert_eq!(sim.job(job)?, JobStatus::Unknown);
+    Ok(())
+}
+
+#[test]
+fn job_waits_for_a_worker_until_it_is_cancelled() -> Result<(), Failure> {
+    let mut sim = Sim::native::<WorkQueue>();
+    let job = sim.submit("resize=v1", "cat.png", 1)?;
+    assert_eq!(sim.totals()?.waiting, 1);
+    assert!(sim.cancel(job)?);
+    assert_eq!(sim.totals()?.waiting, 0);
+    Ok(())
+}

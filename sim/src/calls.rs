@@ -1,0 +1,62 @@
+//! The functions of a module as methods of the simulator.
+
+use quorate_guest::{Caller, Module, SessionId, TypedCall};
+
+use crate::divergence;
+use crate::failure::Failure;
+use crate::sim::{Sim, expect_sound};
+
+/// Calls the functions of a module in a session; see [`Sim::by`].
+#[derive(Debug)]
+pub struct SessionCaller<'a, M> {
+    sim: &'a mut Sim<M>,
+    session: SessionId,
+}
+
+impl<M> Sim<M> {
+    /// Returns a caller that uses a session: `sim.by(ann).hold("A1")`. Without it, `sim.hold("A1")` has no
+    /// session, like a call over HTTP.
+    ///
+    /// `#[module] impl Seats` writes these methods into the trait `SeatsCalls`.
+    pub fn by(&mut self, session: SessionId) -> SessionCaller<'_, M> {
+        SessionCaller { sim: self, session }
+    }
+}
+
+impl<M: Module> Caller<M> for &mut Sim<M> {
+    type Response<T: Send + 'static> = Result<T, Failure>;
+    type Answer<T: Send + 'static> = Result<T, Failure>;
+
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
+        send(&call, |payload| expect_sound(self.machine().command_without_session(payload)))
+    }
+
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
+        send(&call, |payload| self.query_bytes(payload))
+    }
+}
+
+impl<M: Module> Caller<M> for SessionCaller<'_, M> {
+    type Response<T: Send + 'static> = Result<T, Failure>;
+    type Answer<T: Send + 'static> = Result<T, Failure>;
+
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
+        send(&call, |payload| self.sim.call_bytes(self.session, payload))
+    }
+
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
+        send(&call, |payload| expect_sound(self.sim.machine().query(Some(self.session), payload)))
+    }
+}
+
+fn send<T: 'static>(
+    call: &TypedCall<T>,
+    run: impl FnOnce(&[u8]) -> Result<Vec<u8>, Failure>,
+) -> Result<T, Failure> {
+    let payload = call.payload().unwrap_or_else(|error| panic!("cannot encode the call: {error}"));
+    let result = run(&payload)?;
+    match call.decode(&result) {
+        Ok(result) => Ok(result),
+        Err(error) => panic!("cannot decode the result {}: {error}", divergence::text(&result)),
+    }
+}
