@@ -180,6 +180,12 @@ fn work_queue_template_works() {
 
 #[test]
 #[ignore = "soak"]
+fn ledger_template_works() {
+    check_template("ledger");
+}
+
+#[test]
+#[ignore = "soak"]
 fn empty_template_works() {
     check_template("empty");
 }

@@ -1,12 +1,13 @@
-//! Runs the shell commands of README.md, docs/modules.md and docs/walkthrough.md.
+//! Runs the shell commands of README.md, docs/module-example.md and docs/walkthrough.md.
 
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use quorate_tests::free_ports;
+
 use super::{CrateDir, has_no_compiler, quorate, succeeded, target_dir};
-use crate::ports::free_ports;
 
 /// Gives the cluster free ports, and commands more time.
 const PRELUDE: &str = r#"
@@ -81,7 +82,7 @@ fn script(document: &str) -> String {
 fn bash(folder: &Path, script: &str) -> Output {
     let path: PathBuf = folder.join("script");
     File::create(&path).unwrap().write_all(script.as_bytes()).unwrap();
-    let port = free_ports(10_000, 9).to_string();
+    let port = free_ports().to_string();
     Command::new("bash")
         .args(["-euo", "pipefail", "script"])
         .current_dir(folder)
@@ -106,25 +107,6 @@ fn can_build(dir: &CrateDir, test: &str) -> bool {
     !has_no_compiler(&stderr, test)
 }
 
-/// Checks that `check` of the walkthrough finds wrong answers.
-const TAMPER: &str = r#"
-refuses() {
-    if check; then
-        echo "the checker takes $1"
-        exit 90
-    fi
-}
-cp answers.1 kept
-head -n 1 kept >> answers.1
-refuses "an answer that is there twice"
-sed 1d kept > answers.1
-refuses "an answer that is missing"
-cp kept answers.1
-(up=$((down - 1)); refuses "answers of version 2 while version 1 was active")
-(down=$((up + 1)); refuses "answers of version 2 after the rollback")
-check
-"#;
-
 #[test]
 #[ignore = "soak"]
 fn walkthrough_works() {
@@ -132,7 +114,10 @@ fn walkthrough_works() {
     if !can_build(&dir, "the walkthrough") {
         return;
     }
-    let script = script(&document("docs/walkthrough.md")) + TAMPER;
+    let steps = script(&document("docs/walkthrough.md"))
+        .replacen("quorate module deploy v2.wasm", "start_users\nquorate module deploy v2.wasm", 1)
+        .replacen("quorate module rollback", "sleep 1\nquorate module rollback", 1);
+    let script = format!("{}{steps}check_users\ntamper\n", include_str!("walkthrough.sh"));
     let output = bash(&dir.folder, &script);
     let stdout = succeeded("docs/walkthrough.md", &output);
     let rights = stdout.lines().filter(|line| line.ends_with("all of them right"));
@@ -146,12 +131,13 @@ fn walkthrough_works() {
 #[ignore = "soak"]
 fn example_of_a_module_works() {
     let dir = CrateDir::lock("modules");
-    if !can_build(&dir, "the example in docs/modules.md") {
+    if !can_build(&dir, "the example in docs/module-example.md") {
         return;
     }
-    let output = bash(&dir.folder, &script(&document("docs/modules.md")));
-    let stdout = succeeded("docs/modules.md", &output);
-    assert!(stdout.contains("borrower_gets_a_mail_after_a_week ... ok"), "{stdout}");
+    let output = bash(&dir.folder, &script(&document("docs/module-example.md")));
+    let stdout = succeeded("docs/module-example.md", &output);
+    assert!(stdout.contains("borrower_gets_an_email_after_a_week ... ok"), "{stdout}");
+    assert!(stdout.contains("loans_of_version_1_are_migrated ... ok"), "{stdout}");
     assert!(stdout.contains("tools.wasm: admitted"), "{stdout}");
 }
 
