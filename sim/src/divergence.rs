@@ -128,6 +128,7 @@ pub(crate) fn name(call: &RecordedCall) -> &'static str {
         (Export::Query, _) => "the query",
         (Export::Migrate, _) => "the migration",
         (Export::MigrateDown, _) => "the migration down",
+        (Export::Prepare, _) => "the preparation of the data",
         (Export::CheckData, _) => "the check of the data",
         (Export::PayloadFromJson, _) => "the conversion from JSON",
         (Export::PayloadToJson, _) => "the conversion to JSON",

@@ -74,7 +74,8 @@ impl Instance for NativeInstance {
         let host = ContextHost { context: RefCell::new(context), notes: &self.notes };
         let outcome = match (self.call)(&host, guest_export(export), input) {
             Ok(bytes) => {
-                let is_migration = matches!(export, Export::Migrate | Export::MigrateDown);
+                let is_migration =
+                    matches!(export, Export::Migrate | Export::MigrateDown | Export::Prepare);
                 decode_outcome(bytes, is_migration)
             }
             Err(CallAborted::Panicked(panic)) => {
@@ -112,6 +113,7 @@ fn guest_export(export: Export) -> guest::Export {
         Export::CheckData => guest::Export::CheckData,
         Export::PayloadFromJson => guest::Export::PayloadFromJson,
         Export::PayloadToJson => guest::Export::PayloadToJson,
+        Export::Prepare => guest::Export::Prepare,
     }
 }
 

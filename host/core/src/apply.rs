@@ -35,6 +35,7 @@ mod module_calls;
 mod outbox;
 mod reinstall;
 mod responses;
+mod session_replay;
 mod sessions;
 mod skip;
 mod system_records;

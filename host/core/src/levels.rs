@@ -10,6 +10,7 @@
 //! | 2 | membership plans, `RefuseGrowth`, and events that are repeated if the module fails |
 //! | 3 | commands with an idempotency key; one record for the responses of a session in an entry |
 //! | 4 | idempotency keys that no clock jump expires, and a limit for their responses; see [`KEY_CLOCK`] |
+//! | 5 | a new module prepares the data, and learns of the existing sessions; see [`PREPARATION`] |
 
 /// Level of release ed451dc. It differs from the next level in these rules:
 ///
@@ -32,5 +33,12 @@ pub const COMMON: u32 = 3;
 /// Also, a command of either kind that `RefuseGrowth` refuses has a result that names this cause.
 pub const KEY_CLOCK: u32 = 4;
 
+/// Level that adds these rules for a change of the module:
+///
+/// - The new module prepares the data before it becomes active, if it has the export for that. It can
+///   then ask for the existing sessions.
+/// - After a reinstallation, the module gets each existing session as a new one.
+pub const PREPARATION: u32 = 5;
+
 /// Newest level that this release supports.
-pub const NEWEST: u32 = 4;
+pub const NEWEST: u32 = 5;

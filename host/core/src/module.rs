@@ -43,6 +43,8 @@ pub enum Export {
     PayloadFromJson,
     /// `quorate_payload_to_json`
     PayloadToJson,
+    /// `_quorate_prepare`
+    Prepare,
 }
 
 /// Reason why a module call failed. The numbers are part of the replicated state and of its hash,

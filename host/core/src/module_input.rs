@@ -18,6 +18,11 @@ pub mod tag {
     /// A further step of a migration.
     pub const MIGRATE_STEP: u8 = 9;
     pub const CHECK_DATA: u8 = 10;
+    pub const PREPARE: u8 = 11;
+    /// A session that existed when the module became active.
+    pub const SESSION_EXISTS: u8 = 12;
+    /// A session in the module's data that had ended when the module became active.
+    pub const SESSION_GONE: u8 = 13;
 }
 
 /// Fields of the input's header.

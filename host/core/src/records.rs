@@ -13,7 +13,10 @@ use crate::module::{Manifest, ModuleHash, ModuleRejection};
 use crate::result::Response;
 use crate::state::{Fault, KeyRange, Order, StateView, Visit};
 
-pub use migration::{DeferredEvent, Migration, MigrationDirection, MigrationPhase, UndoValue};
+pub use migration::{
+    DeferredEffects, DeferredEvent, Migration, MigrationDirection, MigrationPhase, SessionReplay,
+    UndoValue,
+};
 
 mod migration;
 

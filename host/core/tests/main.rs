@@ -13,6 +13,7 @@ mod modules;
 mod outbox;
 mod overlay;
 mod poison;
+mod preparation;
 mod properties;
 mod queries;
 mod releases;

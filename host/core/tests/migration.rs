@@ -44,6 +44,10 @@ impl Upgrade {
                 from.migrate_down = steps(script);
                 Self { from, to: first }
             }
+            MigrationDirection::Prepare => Self {
+                from: first,
+                to: Code { prepare: Some(steps(script)), ..Code::new("1.1.0", 1) },
+            },
         }
     }
 

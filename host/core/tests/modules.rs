@@ -134,8 +134,8 @@ fn failed_migration_changes_nothing() {
         (Action::SayZeros(2 << 20), Response::Trapped(Trap::ResponseLimit)),
         (Action::Fail(3), Response::ApplicationError { code: 3, payload: Vec::new() }),
     ];
-    let both = [MigrationDirection::Up, MigrationDirection::Down];
-    let cases = both.map(|direction| ends.iter().map(move |end| (direction, end)));
+    let all = [MigrationDirection::Up, MigrationDirection::Down, MigrationDirection::Prepare];
+    let cases = all.map(|direction| ends.iter().map(move |end| (direction, end)));
     for (direction, (end, response)) in cases.into_iter().flatten() {
         let migrate = [&ruin[..], slice::from_ref(end)].concat();
         let (mut machine, active, next) = before_migration(direction, &migrate);
@@ -151,6 +151,7 @@ fn failed_migration_changes_nothing() {
         let by = match direction {
             MigrationDirection::Up => (next.hash(), Export::Migrate),
             MigrationDirection::Down => (active.hash(), Export::MigrateDown),
+            MigrationDirection::Prepare => (next.hash(), Export::Prepare),
         };
         assert_eq!((called[0].module, called[0].export), by);
         let get = machine.one(command(1, 2, &[Action::Get(b"k".to_vec())]));
@@ -175,6 +176,11 @@ fn before_migration(direction: MigrationDirection, migrate: &[Action]) -> (Machi
             code.migrate_down = migrate.to_vec();
             assert_eq!(upgrade(&mut machine, &code), activated(&code));
             (machine, code, first)
+        }
+        MigrationDirection::Prepare => {
+            let code = Code { prepare: Some(migrate.to_vec()), ..Code::new("1.1.0", 1) };
+            machine.apply(chunks(&code));
+            (machine, first, code)
         }
     }
 }

@@ -88,12 +88,15 @@ fn reinstallation_deletes_only_data_and_timers() {
     machine.modules.take_calls();
     let activated = OperationResult::Activated { hash: code.hash() };
     assert_eq!(machine.one(reinstall(&first, &code)), activated);
-    assert_eq!(machine.data(), [(b"made".to_vec(), b"1".to_vec())].into());
+    assert_eq!(
+        machine.data(),
+        [(b"made".to_vec(), b"1".to_vec()), (b"seen/2/1".to_vec(), vec![0; 4])].into()
+    );
     let timers = query::due_timers(&*machine.state, u64::MAX - 1, 9).unwrap();
     assert_eq!(timers.len(), 1, "the timer of the new module");
     assert_eq!(timers[0].name, TimerEvent::Module(b"n").name());
     let calls = machine.modules.take_calls();
-    assert_eq!(calls.len(), 1, "the old module is not called");
+    assert!(calls.iter().all(|call| call.module == code.hash()), "the old module is not called");
     assert_eq!((calls[0].module, calls[0].export), (code.hash(), Export::Init));
     assert_eq!(calls[0].body(), b"argument");
     assert!(machine.exists(1));
@@ -176,7 +179,7 @@ fn reinstallation_refuses_to_delete_too_much_data() {
     machine.one(command(1, 2, &[Action::Delete(b"k".to_vec())]));
     let activated = OperationResult::Activated { hash: code.hash() };
     assert_eq!(machine.one(reinstall(&first, &code)), activated);
-    assert!(machine.data().is_empty());
+    assert!(machine.data().into_keys().eq([b"seen/2/1"]), "only the session is new");
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! Stores, activates and removes modules.
 
 use super::module_calls::CallChanges;
-use super::{EarlyExit, EntryExecutor, skip};
+use super::{EarlyExit, EntryExecutor, session_replay, skip};
 use crate::entry::CHUNK_BYTES_MAX;
-use crate::keys;
 use crate::module::{Export, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules, Trap};
 use crate::module_input::tag;
 use crate::records::{
@@ -13,6 +12,7 @@ use crate::records::{
 use crate::result::{OperationResult, Refusal, Response};
 use crate::state::{Fault, StateView};
 use crate::stored_modules::{self, ACTIVATIONS_MAX};
+use crate::{keys, levels};
 
 impl EntryExecutor<'_> {
     pub(super) fn store_chunk(
@@ -93,11 +93,15 @@ impl EntryExecutor<'_> {
             let changes = self.call_init(hash, argument)?;
             return Ok(self.set_active_module(next, ActivationKind::Install, changes)?);
         };
-        let Some(direction) = MigrationDirection::between(&active.manifest, &next.manifest)? else {
-            let changes = CallChanges::default();
-            return Ok(self.set_active_module(next, ActivationKind::Change, changes)?);
+        let direction = match MigrationDirection::between(&active.manifest, &next.manifest)? {
+            Some(direction) => direction,
+            None if self.level >= levels::PREPARATION => MigrationDirection::Prepare,
+            None => {
+                let changes = CallChanges::default();
+                return Ok(self.set_active_module(next, ActivationKind::Change, changes)?);
+            }
         };
-        let migration = Migration {
+        let mut migration = Migration {
             number: 0,
             phase: MigrationPhase::Forward,
             direction,
@@ -105,9 +109,12 @@ impl EntryExecutor<'_> {
             next,
             cursor: Vec::new(),
         };
-        let call = self.call_migration_step(&migration, argument)?;
+        let call = self.run_step(&mut migration, argument)?;
         if call.needs_next_step {
             return self.begin_migration(migration, argument, call);
+        }
+        if session_replay::requested_by(&call).is_some() {
+            return Ok(self.complete_migration(migration, call)?);
         }
         Ok(self.set_active_module(migration.next, ActivationKind::Change, call.changes)?)
     }

@@ -4,6 +4,9 @@
 //! steps, each in an entry of its own. The leader proposes the next step by its number, so a new
 //! leader can continue, and a repeated step has no effect.
 //!
+//! After the last step, the new module prepares the data in further steps, which follow the same
+//! rules. It also does so if both modules have the same state version.
+//!
 //! The first change of each key saves its undo value. Queries read the undo values until the
 //! migration is complete. If a step fails, they restore the data, also in several entries.
 //!
@@ -12,15 +15,16 @@
 
 use quorate_protocol::SessionId;
 
-use super::module_calls::CompletedCall;
-use super::{EarlyExit, EntryExecutor};
+use super::module_calls::{CallChanges, CompletedCall};
+use super::{EarlyExit, EntryExecutor, session_replay};
 use crate::context::Effect;
 use crate::keys::{self, TimerEvent};
+use crate::levels;
 use crate::module::{Export, ModuleHash, ModuleReturn, Trap};
 use crate::module_input::tag;
 use crate::records::{
-    self, ActivationKind, ActiveModule, DeferredEvent, Migration, MigrationDirection,
-    MigrationPhase, NotActivated, UndoValue,
+    self, ActivationKind, ActiveModule, DeferredEffects, DeferredEvent, Migration,
+    MigrationDirection, MigrationPhase, NotActivated, Record as _, UndoValue,
 };
 use crate::result::{OperationResult, Refusal, Response};
 use crate::state::{Fault, KeyRange, StateView, Visit, is_range_empty, key_after};
@@ -56,7 +60,7 @@ impl EntryExecutor<'_> {
         argument: &[u8],
         call: CompletedCall,
     ) -> Result<OperationResult, EarlyExit> {
-        let cursor = self.save_step(call)?;
+        let cursor = self.save_step(&migration, call)?;
         if !argument.is_empty() {
             self.records.put_bytes(keys::MIGRATION_ARGUMENT.to_vec(), argument);
         }
@@ -73,7 +77,7 @@ impl EntryExecutor<'_> {
         if migration.phase != MigrationPhase::Forward || !is_active {
             return Err(Refusal::Superseded.into());
         }
-        Ok(self.abort_migration(migration))
+        Ok(self.abort_migration(migration)?)
     }
 
     pub(super) fn migration_step(&mut self, number: u32) -> Result<OperationResult, EarlyExit> {
@@ -91,7 +95,7 @@ impl EntryExecutor<'_> {
     fn step_forward(&mut self, migration: Migration) -> Result<OperationResult, EarlyExit> {
         let result = self.try_step(&migration);
         if let Err(EarlyExit::Result(_)) = result {
-            self.abort_migration(migration);
+            self.abort_migration(migration)?;
         }
         result
     }
@@ -101,16 +105,59 @@ impl EntryExecutor<'_> {
             return Err(trapped(Trap::OutOfFuel));
         }
         let argument = self.base.get(keys::MIGRATION_ARGUMENT)?.unwrap_or_default();
-        let call = self.call_migration_step(migration, &argument)?;
+        let mut migration = migration.clone();
+        let call = self.run_step(&mut migration, &argument)?;
         if !call.needs_next_step {
             return Ok(self.complete_migration(migration, call)?);
         }
-        let cursor = self.save_step(call)?;
-        Ok(self.continue_with(Migration { cursor, ..migration.clone() }))
+        let cursor = self.save_step(&migration, call)?;
+        Ok(self.continue_with(Migration { cursor, ..migration }))
     }
 
-    /// Calls the module for the next step. The changes are not committed yet.
-    pub(super) fn call_migration_step(
+    /// Runs the next step. The last step of the migration includes the first step of the preparation.
+    /// The changes are not committed yet.
+    pub(super) fn run_step(
+        &mut self,
+        migration: &mut Migration,
+        argument: &[u8],
+    ) -> Result<CompletedCall, EarlyExit> {
+        if migration.direction == MigrationDirection::Prepare {
+            return self.call_prepare(migration, CallChanges::default());
+        }
+        let call = self.call_migration_step(migration, argument)?;
+        if call.needs_next_step {
+            return Ok(call);
+        }
+        if self.level < levels::PREPARATION {
+            return Ok(CompletedCall::unprepared(call.changes));
+        }
+        migration.direction = MigrationDirection::Prepare;
+        migration.cursor.clear();
+        self.call_prepare(migration, call.changes)
+    }
+
+    /// Calls the new module for a step of the preparation. The module sees the changes `earlier`, and
+    /// the result includes them.
+    fn call_prepare(
+        &mut self,
+        migration: &Migration,
+        mut earlier: CallChanges,
+    ) -> Result<CompletedCall, EarlyExit> {
+        // A step is the only operation of its entry, so there are no other writes.
+        self.module.writes = earlier.writes;
+        let module = migration.next.hash;
+        let call = self.call_export(module, Export::Prepare, tag::PREPARE, &migration.cursor)?;
+        earlier.writes = std::mem::take(&mut self.module.writes);
+        if call.response == Response::Trapped(Trap::NoSuchExport) {
+            return Ok(CompletedCall::unprepared(earlier));
+        }
+        let call = call.require_success()?;
+        earlier.writes.merge(call.changes.writes);
+        earlier.effects.extend(call.changes.effects);
+        Ok(CompletedCall { changes: earlier, ..call })
+    }
+
+    fn call_migration_step(
         &mut self,
         migration: &Migration,
         argument: &[u8],
@@ -138,9 +185,14 @@ impl EntryExecutor<'_> {
 
     /// Takes over the writes of a step, and saves undo values. Returns the cursor for the next
     /// step. Changes nothing if the step has written too much.
-    fn save_step(&mut self, call: CompletedCall) -> Result<Vec<u8>, EarlyExit> {
-        let writes = call.changes.writes;
-        if writes.len() > STEP_KEYS_MAX {
+    fn save_step(
+        &mut self,
+        migration: &Migration,
+        call: CompletedCall,
+    ) -> Result<Vec<u8>, EarlyExit> {
+        let CallChanges { writes, effects } = call.changes;
+        // A step of the preparation may include the last step of the migration.
+        if writes.len() > STEP_KEYS_MAX && migration.direction != MigrationDirection::Prepare {
             return Err(trapped(Trap::WriteLimit));
         }
         let (mut undo_values, mut bytes) = (Vec::new(), 0);
@@ -159,6 +211,9 @@ impl EntryExecutor<'_> {
         }
         undo_values.into_iter().for_each(|(key, value)| self.records.put(key, &value));
         self.module.writes.merge(writes);
+        if !effects.is_empty() {
+            self.records.put(keys::MIGRATION_EFFECTS.to_vec(), &DeferredEffects(effects));
+        }
         Ok(match call.response {
             Response::Success(cursor) => cursor,
             _ => Vec::new(),
@@ -166,25 +221,49 @@ impl EntryExecutor<'_> {
     }
 
     /// Activates the new module after the last step.
-    fn complete_migration(
+    pub(super) fn complete_migration(
         &mut self,
-        migration: &Migration,
+        migration: Migration,
         call: CompletedCall,
     ) -> Result<OperationResult, Fault> {
+        let mut migration = migration.enter(MigrationPhase::DeliveringEvents);
+        if let Some(replay) = session_replay::requested_by(&call) {
+            migration.cursor = replay.to_bytes();
+        }
+        let mut changes = call.changes;
+        changes.effects.splice(..0, self.take_deferred_effects()?);
+        self.activate_and_deliver(migration, ActivationKind::Change, changes)
+    }
+
+    /// Activates the module of a migration that has entered [`MigrationPhase::DeliveringEvents`].
+    pub(super) fn activate_and_deliver(
+        &mut self,
+        migration: Migration,
+        kind: ActivationKind,
+        changes: CallChanges,
+    ) -> Result<OperationResult, Fault> {
         let next = ActiveModule { index: self.index, ..migration.next.clone() };
-        // Set the phase first: if the call closes sessions, these events must come after the
+        // Set the phase first: if the changes close sessions, these events must come after the
         // deferred ones.
-        let migration = migration.clone().enter(MigrationPhase::DeliveringEvents);
         self.migration = Some(migration.clone());
-        let result = self.set_active_module(next, ActivationKind::Change, call.changes)?;
+        let result = self.set_active_module(next, kind, changes)?;
         self.deliver_events(migration)?;
         Ok(result)
     }
 
+    fn take_deferred_effects(&mut self) -> Result<Vec<Effect>, Fault> {
+        let Some(DeferredEffects(effects)) = self.records.read(keys::MIGRATION_EFFECTS)? else {
+            return Ok(Vec::new());
+        };
+        self.records.delete(keys::MIGRATION_EFFECTS.to_vec());
+        Ok(effects)
+    }
+
     /// From the next step on, restores the old data.
-    fn abort_migration(&mut self, migration: Migration) -> OperationResult {
+    fn abort_migration(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
         self.records.delete(keys::MIGRATION_ARGUMENT.to_vec());
-        self.continue_with(migration.enter(MigrationPhase::Undoing))
+        self.take_deferred_effects()?;
+        Ok(self.continue_with(migration.enter(MigrationPhase::Undoing)))
     }
 
     fn undo_changes(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
@@ -205,14 +284,22 @@ impl EntryExecutor<'_> {
         self.deliver_events(migration)
     }
 
-    /// Calls the hooks for deferred events, until the budget of the entry is used up.
-    fn deliver_events(&mut self, migration: Migration) -> Result<OperationResult, Fault> {
+    /// Calls the hooks for deferred events, and then replays the sessions, until the budget of the entry
+    /// is used up.
+    fn deliver_events(&mut self, mut migration: Migration) -> Result<OperationResult, Fault> {
         let (mut start, end) = keys::deferred_events();
         for delivered in 0.. {
-            let Some((key, event)) = self.next_deferred_event((start, end.clone()))? else { break };
+            let event = self.next_deferred_event((start.clone(), end.clone()))?;
+            if event.is_none() && migration.cursor.is_empty() {
+                break;
+            }
             if delivered == EVENTS_MAX || self.module.budget.is_exhausted() {
                 return Ok(self.continue_with(migration));
             }
+            let Some((key, event)) = event else {
+                self.replay_next_session(&mut migration)?;
+                continue;
+            };
             if event.tag == tag::REQUEST_ACKNOWLEDGED {
                 self.records.delete(keys::deferred_acknowledgement(event.session));
             }
@@ -314,7 +401,8 @@ fn trapped(trap: Trap) -> EarlyExit {
     NotActivated::Failed(Response::Trapped(trap)).into()
 }
 
-/// Checks a module call that wants another step. Only migrations have steps. Only the last step may
+/// Checks a module call that wants another step. Only migrations and preparations have steps.
+/// Only the last step may
 /// have effects, because effects cannot be undone.
 ///
 /// # Errors
@@ -326,7 +414,7 @@ pub fn check_migration_step(
 ) -> Result<ModuleReturn, Trap> {
     let returned = outcome?;
     if let ModuleReturn::NextStep(cursor) = &returned {
-        if !matches!(export, Export::Migrate | Export::MigrateDown) {
+        if !matches!(export, Export::Migrate | Export::MigrateDown | Export::Prepare) {
             return Err(Trap::BadOutcome);
         }
         if cursor.len() > CURSOR_BYTES_MAX {

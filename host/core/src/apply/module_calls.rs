@@ -155,6 +155,11 @@ impl<'a> ModuleRunner<'a> {
 }
 
 impl CompletedCall {
+    /// Returns the last step of a change of the module that has no preparation.
+    pub(super) fn unprepared(changes: CallChanges) -> Self {
+        Self { response: Response::Success(Vec::new()), needs_next_step: false, changes }
+    }
+
     pub(super) fn require_success(self) -> Result<Self, NotActivated> {
         match self.response {
             Response::Success(_) => Ok(self),

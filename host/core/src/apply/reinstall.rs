@@ -2,17 +2,20 @@
 
 use super::{EarlyExit, EntryExecutor, activation, skip};
 use crate::entry::DataPolicy;
-use crate::keys;
 use crate::module::ModuleHash;
 use crate::overlay::Overlay;
-use crate::records::{ActivationKind, ActiveModule, NotActivated};
+use crate::records::{
+    ActivationKind, ActiveModule, Migration, MigrationDirection, MigrationPhase, NotActivated,
+    Record as _, SessionReplay,
+};
 use crate::result::{OperationResult, Refusal};
 use crate::state::{Fault, KeyRange, Order, Visit};
 use crate::stored_modules::{self, REINSTALL_KEYS_MAX};
+use crate::{keys, levels};
 
 impl EntryExecutor<'_> {
     /// Deletes the data and timers of the active module, and installs another one. Sessions, cached
-    /// responses and requests to clients stay.
+    /// responses and requests to clients stay, and the new module gets the sessions as new ones.
     pub(super) fn reinstall(
         &mut self,
         expected: ModuleHash,
@@ -46,7 +49,19 @@ impl EntryExecutor<'_> {
         })?;
         timers.into_iter().for_each(|key| self.records.delete(key));
         let next = ActiveModule { hash, index: self.index, manifest };
-        Ok(self.set_active_module(next, ActivationKind::Reinstall, changes)?)
+        let kind = ActivationKind::Reinstall;
+        if self.level < levels::PREPARATION || self.meta.sessions == 0 {
+            return Ok(self.set_active_module(next, kind, changes)?);
+        }
+        let migration = Migration {
+            number: 0,
+            phase: MigrationPhase::DeliveringEvents,
+            direction: MigrationDirection::Prepare,
+            from: next.manifest.state_version,
+            next,
+            cursor: SessionReplay { kind, last: None, known: None }.to_bytes(),
+        };
+        Ok(self.activate_and_deliver(migration, kind, changes)?)
     }
 
     /// Returns the keys of a range. Stops after [`REINSTALL_KEYS_MAX`] and one more.

@@ -181,6 +181,14 @@ impl EntryExecutor<'_> {
         Ok(())
     }
 
+    /// Ends an existing session that a new module has refused. The module never had the session, so it
+    /// gets no event.
+    pub(super) fn reject_session(&mut self, session: SessionId) -> Result<(), Fault> {
+        let Some((progress, profile)) = self.session(session)? else { return Ok(()) };
+        self.events.push(ApplyEvent::SessionEnded(session, EndReason::ClosedByModule));
+        self.delete_session(session, &profile, progress)
+    }
+
     /// Deletes all records of a session.
     fn delete_session(
         &mut self,
@@ -201,7 +209,7 @@ impl EntryExecutor<'_> {
     }
 }
 
-fn write_capabilities(input: &mut Vec<u8>, capabilities: &BTreeMap<String, String>) {
+pub(super) fn write_capabilities(input: &mut Vec<u8>, capabilities: &BTreeMap<String, String>) {
     // The gateway limits the lengths far below 4 GiB.
     input.extend_from_slice(&(capabilities.len() as u32).to_le_bytes());
     for text in capabilities.iter().flat_map(|(key, value)| [key, value]) {

@@ -2,8 +2,9 @@
 
 use quorate_protocol::SessionId;
 
-use super::{ActiveModule, NotActivated, Record};
+use super::{ActivationKind, ActiveModule, NotActivated, Record};
 use crate::codec::{DecodeError, RecordReader, RecordWriter, enum_records, struct_records};
+use crate::context::Effect;
 use crate::module::Manifest;
 use crate::state::Value;
 
@@ -13,7 +14,7 @@ pub enum MigrationPhase {
     Forward,
     /// The migration was aborted, and its changes are being undone.
     Undoing,
-    /// The data is final. The active module gets the events that were deferred.
+    /// The data is final. The active module gets the events that were deferred, and the sessions.
     DeliveringEvents,
     /// Clients are served again. The undo values are being deleted.
     DeletingUndoValues,
@@ -25,6 +26,8 @@ pub enum MigrationDirection {
     Up,
     /// `quorate_migrate_down` of the active module.
     Down,
+    /// `_quorate_prepare` of the new module. The data already has the state version of this module.
+    Prepare,
 }
 
 impl MigrationDirection {
@@ -60,7 +63,8 @@ pub struct Migration {
     pub next: ActiveModule,
     /// State version at the beginning.
     pub from: u32,
-    /// Data that the last step has left for the next one.
+    /// Data that the last step has left for the next one. In [`MigrationPhase::DeliveringEvents`], a
+    /// [`SessionReplay`] or nothing.
     pub cursor: Vec<u8>,
 }
 
@@ -80,15 +84,26 @@ impl Migration {
     }
 }
 
+/// Progress in telling a new module about the sessions, in the order of their ids.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SessionReplay {
+    pub kind: ActivationKind,
+    /// Last session that the module has got.
+    pub last: Option<SessionId>,
+    /// Next session that the module has in its data.
+    pub known: Option<SessionId>,
+}
+
 struct_records! {
     Migration { number, phase, direction, from, cursor, next }
+    SessionReplay { kind, last, known }
 }
 
 enum_records! {
     MigrationPhase, "phase of a migration" {
         Forward = 1, Undoing = 2, DeliveringEvents = 3, DeletingUndoValues = 4
     }
-    MigrationDirection, "direction of a migration" { Up = 1, Down = 2 }
+    MigrationDirection, "direction of a migration" { Up = 1, Down = 2, Prepare = 3 }
 }
 
 /// Value that a key of the module had before the current migration. `None` if the key did not
@@ -110,6 +125,50 @@ impl Record for UndoValue {
             1 => Ok(Self(Some(input.rest().into()))),
             other => Err(DecodeError::unknown("kind of undo value", other)),
         }
+    }
+}
+
+/// Effects of the last step of a migration. They wait until the preparation of the data has succeeded.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeferredEffects(pub Vec<Effect>);
+
+impl Record for DeferredEffects {
+    fn encode(&self, out: &mut RecordWriter) {
+        // The limits of an operation are far below 2^32 effects.
+        out.u32(self.0.len() as u32);
+        for effect in &self.0 {
+            match effect {
+                Effect::Request { sessions, payload } => {
+                    out.u8(1).u32(sessions.len() as u32).raw(sessions.as_flattened()).bytes(payload)
+                }
+                Effect::SetTimer { due_us, key, payload } => {
+                    out.u8(2).u64(*due_us).bytes(key).bytes(payload)
+                }
+                Effect::CancelTimer { key } => out.u8(3).bytes(key),
+                Effect::CloseSession { session } => out.u8(4).raw(session),
+            };
+        }
+    }
+
+    fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
+        let mut effects = Vec::new();
+        for _ in 0..input.u32()? {
+            effects.push(match input.u8()? {
+                1 => Effect::Request {
+                    sessions: (0..input.u32()?).map(|_| input.array()).collect::<Result<_, _>>()?,
+                    payload: input.bytes()?.into(),
+                },
+                2 => Effect::SetTimer {
+                    due_us: input.u64()?,
+                    key: input.bytes()?.to_vec(),
+                    payload: input.bytes()?.into(),
+                },
+                3 => Effect::CancelTimer { key: input.bytes()?.to_vec() },
+                4 => Effect::CloseSession { session: input.array()? },
+                other => return Err(DecodeError::unknown("kind of effect", other)),
+            });
+        }
+        Ok(Self(effects))
     }
 }
 

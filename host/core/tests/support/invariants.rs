@@ -8,8 +8,8 @@ use quorate_core::keys;
 use quorate_core::module_input::tag;
 use quorate_core::query;
 use quorate_core::records::{
-    CachedResponse, DeferredEvent, Migration, ModuleRecord, OutboxEntry, PayloadReferences, Record,
-    SessionProfile, SessionProgress, SharedResponses, UndoValue,
+    CachedResponse, DeferredEvent, Migration, MigrationPhase, ModuleRecord, OutboxEntry,
+    PayloadReferences, Record, SessionProfile, SessionProgress, SharedResponses, UndoValue,
 };
 use quorate_core::state::Value;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
@@ -41,7 +41,7 @@ pub(crate) fn check(state: &InMemoryState) {
     ];
     let known: BTreeSet<u8> = known
         .into_iter()
-        .chain([0x19, 0x20, 0x21, 0x30, 0x31, 0x32, 0x40, 0x50, 0x51, 0x52])
+        .chain([0x0e, 0x19, 0x20, 0x21, 0x30, 0x31, 0x32, 0x40, 0x50, 0x51, 0x52])
         .collect();
     let used: BTreeSet<u8> = state.0.keys().map(|key| key[0]).collect();
     assert!(used.is_subset(&known), "unknown prefix in {used:02x?}");
@@ -164,6 +164,8 @@ fn migrations(state: &InMemoryState) {
     let kept: BTreeMap<_, UndoValue> = records(state, 0x50);
     assert!(migration.is_some() || kept.is_empty(), "undo values without a migration");
     assert!(holds_events || !state.0.contains_key(keys::MIGRATION_ARGUMENT));
+    let is_forward = migration.is_some_and(|migration| migration.phase == MigrationPhase::Forward);
+    assert!(is_forward || !state.0.contains_key(keys::MIGRATION_EFFECTS));
 }
 
 #[track_caller]

@@ -27,6 +27,8 @@ pub(crate) struct Code {
     pub(crate) init: Option<Vec<Action>>,
     pub(crate) migrate: Vec<Action>,
     pub(crate) migrate_down: Vec<Action>,
+    /// `None` if the module does not export `_quorate_prepare`.
+    pub(crate) prepare: Option<Vec<Action>>,
     /// Number of bytes that make the code longer.
     pub(crate) padding: usize,
 }
@@ -45,6 +47,7 @@ impl Code {
             init: None,
             migrate: Vec::new(),
             migrate_down: Vec::new(),
+            prepare: None,
             padding: 0,
         }
     }
@@ -56,6 +59,9 @@ impl Code {
         out.bytes(&script(self.init.as_deref().unwrap_or_default()));
         out.bytes(&script(&self.migrate));
         out.bytes(&script(&self.migrate_down));
+        if let Some(prepare) = &self.prepare {
+            out.u8(1).bytes(&script(prepare));
+        }
         out.raw(&vec![0; self.padding]);
         out.finish()
     }
@@ -65,13 +71,14 @@ impl Code {
         let manifest = Manifest::from_bytes(input.bytes().ok()?).ok()?;
         let has_init = input.u8().ok()? == 1;
         let init = actions(input.bytes().ok()?);
-        Some(Self {
-            manifest,
-            init: has_init.then_some(init),
-            migrate: actions(input.bytes().ok()?),
-            migrate_down: actions(input.bytes().ok()?),
-            padding: input.rest().len(),
-        })
+        let migrate = actions(input.bytes().ok()?);
+        let migrate_down = actions(input.bytes().ok()?);
+        let rest = input.rest();
+        let mut input = RecordReader::new(rest.strip_prefix(&[1]).unwrap_or(rest));
+        let prepare =
+            if rest.starts_with(&[1]) { Some(actions(input.bytes().ok()?)) } else { None };
+        let (init, padding) = (has_init.then_some(init), input.rest().len());
+        Some(Self { manifest, init, migrate, migrate_down, prepare, padding })
     }
 
     pub(crate) fn hash(&self) -> ModuleHash {
@@ -186,6 +193,10 @@ impl Instance for ScriptedInstance {
         fuel: u64,
         context: &mut CallContext,
     ) -> Result<CallResult, Fault> {
+        if export == Export::Prepare && self.code.prepare.is_none() {
+            let outcome = Err(Trap::NoSuchExport);
+            return Ok(CallResult { outcome, fuel: 0, discard_instance: false });
+        }
         let call = Call {
             module: self.hash,
             export,
@@ -248,6 +259,10 @@ impl ScriptRun<'_> {
             },
             (Export::Migrate, tag) => self.migrate(&code.migrate, tag, call.body()),
             (Export::MigrateDown, tag) => self.migrate(&code.migrate_down, tag, call.body()),
+            (Export::Prepare, _) => {
+                let number = call.body().first().copied().unwrap_or(0);
+                self.run_step(code.prepare.as_ref().unwrap(), number)
+            }
             (Export::Apply, tag::COMMAND) => self.run(&actions(call.body())),
             (Export::Apply, tag::TIMER) => {
                 let (length, rest) = call.body()[8..].split_first_chunk().unwrap();
@@ -276,6 +291,10 @@ impl ScriptRun<'_> {
                 fields[0]
             }
         };
+        self.run_step(script, number)
+    }
+
+    fn run_step(&mut self, script: &[Action], number: u8) -> Result<Option<u32>, CallError> {
         let mut steps = script.split(|action| *action == Action::EndStep);
         let step = steps.nth(number.into()).unwrap();
         let ended = self.run(step)?;
