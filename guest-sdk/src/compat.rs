@@ -48,7 +48,7 @@ impl Sessions {
         capabilities: &Capabilities,
     ) -> Result<()> {
         Collection::end(self, cx, session, SessionEnd::Other)?;
-        Collection::begin(self, cx, session, capabilities)
+        Collection::begin(self, cx, session, capabilities).map(drop)
     }
 
     #[doc(hidden)]

@@ -11,6 +11,7 @@ use crate::host::{Host, LOG_BYTES_MAX, Level};
 use crate::module::Module;
 use crate::random::Random;
 use crate::session::{SessionId, Timestamp};
+use crate::store::conversion::Conversions;
 use crate::store::{Store, StoreMut};
 use crate::wire::{self, Header};
 
@@ -134,13 +135,35 @@ impl fmt::Debug for ReadContext<'_> {
 pub struct Context<'a, M> {
     read: ReadContext<'a>,
     random: Random,
+    /// Set during a step of a migration.
+    pub(crate) conversions: Option<Conversions>,
+    /// Set by every use of [`Context::store_mut`].
+    pub(crate) has_written: bool,
     module: PhantomData<fn() -> M>,
 }
 
 impl<'a, M: Module> Context<'a, M> {
     pub(crate) fn new(host: &'a dyn Host, header: Header) -> Self {
         let random = Random::new(header.seed);
-        Self { read: ReadContext::new(host, header), random, module: PhantomData }
+        let read = ReadContext::new(host, header);
+        Self { read, random, conversions: None, has_written: false, module: PhantomData }
+    }
+
+    pub(crate) fn host(&self) -> &'a dyn Host {
+        self.read.host
+    }
+
+    /// Runs a part of this operation with another host.
+    pub(crate) fn with_host<T>(
+        &mut self,
+        host: &dyn Host,
+        part: impl FnOnce(&mut Context<'_, M>) -> T,
+    ) -> T {
+        let mut inner = Context::new(host, self.read.header.clone());
+        std::mem::swap(&mut inner.random, &mut self.random);
+        let result = part(&mut inner);
+        self.random = inner.random;
+        result
     }
 
     /// Returns the random number generator. All nodes get the same numbers, and each operation gets
@@ -199,6 +222,7 @@ impl<'a, M: Module> Context<'a, M> {
 
     /// Returns the raw store, to write bytes.
     pub fn store_mut(&mut self) -> StoreMut<'_> {
+        self.has_written = true;
         StoreMut::new(self.read.host)
     }
 

@@ -46,6 +46,7 @@ macro_rules! export_module {
             $crate::export_module!(@call $module, quorate_migrate, Migrate);
             $crate::export_module!(@call $module, quorate_migrate_down, MigrateDown);
             $crate::export_module!(@call $module, quorate_check_data, CheckData);
+            $crate::export_module!(@call $module, _quorate_prepare, Prepare);
             $crate::__json_view!($module);
         };
     };

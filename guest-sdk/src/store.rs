@@ -4,12 +4,18 @@
 //! ([`EncodeKey`]). The key of an [`Item`] ends after the zero byte. So collections with different
 //! names never overlap.
 
+pub(crate) mod activation;
+pub(crate) mod atomic;
+mod budget;
 pub(crate) mod collection;
+pub(crate) mod conversion;
+mod index;
 mod item;
 mod jobs;
 mod key;
 mod map;
 mod migrate;
+mod page;
 mod range;
 mod sequence;
 mod session_map;
@@ -20,17 +26,19 @@ mod timers;
 mod topics;
 
 pub use collection::{Collection, Collections};
+pub use index::{Index, Rows, TableIndex};
 pub use item::Item;
-pub use jobs::{Job, JobState, JobTotals, Jobs};
+pub use jobs::{FailedJob, Job, JobState, JobTotals, Jobs};
 pub use key::{EncodeKey, HasPrefix, Key};
 pub use map::Map;
 pub use migrate::Piece;
+pub use page::Page;
 pub use range::{Range, SetRange};
 pub use sequence::Sequence;
 pub use session_map::SessionMap;
 pub use sessions::Sessions;
 pub use set::Set;
-pub use table::{Index, Table, TableIndex};
+pub use table::Table;
 pub use timers::Timers;
 pub use topics::Topics;
 
@@ -39,6 +47,12 @@ use std::fmt;
 use crate::codec::{Codec, Malformed};
 use crate::error::{Error, Result};
 use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
+
+/// Runs the examples of the manual.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/collections.md")]
+#[doc = include_str!("../../docs/upgrading.md")]
+struct Manual;
 
 mod sealed {
     /// Prevents implementations in other crates.
@@ -119,12 +133,7 @@ impl<'a> StoreMut<'a> {
     /// [`Error::KEY_TOO_LONG`], [`Error::VALUE_TOO_LARGE`].
     pub fn put(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         check_key(key)?;
-        if value.len() > VALUE_BYTES_MAX {
-            return Err(Error::reserved(
-                Error::VALUE_TOO_LARGE,
-                format!("a value of {} bytes, at most {VALUE_BYTES_MAX} are stored", value.len()),
-            ));
-        }
+        check_value(value)?;
         self.host.put(key, value);
         Ok(())
     }
@@ -162,6 +171,16 @@ fn check_key(key: &[u8]) -> Result<()> {
         return Err(Error::reserved(
             Error::KEY_TOO_LONG,
             format!("a key of {} bytes, at most {KEY_BYTES_MAX} are stored", key.len()),
+        ));
+    }
+    Ok(())
+}
+
+fn check_value(value: &[u8]) -> Result<()> {
+    if value.len() > VALUE_BYTES_MAX {
+        return Err(Error::reserved(
+            Error::VALUE_TOO_LARGE,
+            format!("a value of {} bytes, at most {VALUE_BYTES_MAX} are stored", value.len()),
         ));
     }
     Ok(())

@@ -45,6 +45,13 @@ pub(crate) enum Call<'a> {
     CheckData {
         start: &'a [u8],
     },
+    Prepare {
+        cursor: &'a [u8],
+    },
+    SessionExists {
+        capabilities: Capabilities,
+    },
+    SessionGone,
     /// A call that only newer hosts make.
     Unknown,
 }
@@ -144,6 +151,9 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
             argument: reader.rest(),
         }),
         10 => Call::CheckData { start: reader.rest() },
+        11 => Call::Prepare { cursor: reader.rest() },
+        12 => Call::SessionExists { capabilities: reader.capabilities()? },
+        13 => Call::SessionGone,
         _ => Call::Unknown,
     };
     Some((header, call))

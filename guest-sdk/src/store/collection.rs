@@ -6,6 +6,7 @@ use crate::error::{Error, Result};
 use crate::host::Order;
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
+use crate::store::budget::Budget;
 use crate::store::sealed::Sealed;
 use crate::store::{Store, range};
 
@@ -14,6 +15,8 @@ pub(super) const REMOVED_AT_ONCE: usize = 1000;
 /// Prefix of the timer that continues the end of a session. [`Timers`](crate::Timers) never begin with
 /// a zero byte.
 const END_TIMER: &[u8] = b"\0session-end\0";
+/// Payload of that timer for the only reason that matters to a collection.
+const CLOSED_BY_CLIENT: &[u8] = b"closed";
 /// Limits of one call of [`check_data`].
 const CHECKED_ENTRIES: u32 = 1000;
 const CHECKED_BYTES: usize = 1 << 20;
@@ -32,16 +35,63 @@ pub trait Collection<M: Module>: Sealed {
     #[doc(hidden)]
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>>;
 
-    /// Adds a new session.
+    /// Returns true if the collection has an index with this name.
+    #[doc(hidden)]
+    fn has_index(&self, name: &str) -> bool {
+        let _ = name;
+        false
+    }
+
+    /// Fails if a stored entry of this collection shows that an index does not match the rows.
+    #[doc(hidden)]
+    fn check_indexes(
+        &self,
+        store: Store<'_>,
+        key: &[u8],
+        value: &[u8],
+        budget: &mut Budget,
+    ) -> Result<()> {
+        let _ = (store, key, value, budget);
+        Ok(())
+    }
+
+    /// Repairs the data of another version of the module, from the stored key `from` on. Returns the key
+    /// at which to continue, if the budget ends first. Must not have effects.
+    #[doc(hidden)]
+    fn prepare(
+        &self,
+        cx: &mut Context<'_, M>,
+        from: &[u8],
+        budget: &mut Budget,
+    ) -> Result<Option<Vec<u8>>> {
+        let _ = (cx, from, budget);
+        Ok(None)
+    }
+
+    /// Called when all collections are prepared. May have effects.
+    #[doc(hidden)]
+    fn activate(&self, cx: &mut Context<'_, M>) -> Result<()> {
+        let _ = cx;
+        Ok(())
+    }
+
+    /// Returns the prefix of the stored keys that continue with a session, if the collection follows
+    /// sessions.
+    #[doc(hidden)]
+    fn sessions_prefix(&self) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// Adds a session. Returns false if the collection has the session already, or does not need it.
     #[doc(hidden)]
     fn begin(
         &self,
         cx: &mut Context<'_, M>,
         session: SessionId,
         capabilities: &Capabilities,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let _ = (cx, session, capabilities);
-        Ok(())
+        Ok(false)
     }
 
     /// Removes the entries of an ended session. Returns false if it has more.
@@ -59,12 +109,17 @@ pub trait Collection<M: Module>: Sealed {
     }
 }
 
+/// Returns true if a collection has added the session.
 pub(crate) fn begin<M: Module>(
     cx: &mut Context<'_, M>,
     session: SessionId,
     capabilities: &Capabilities,
-) -> Result<()> {
-    M::COLLECTIONS.iter().try_for_each(|collection| collection.begin(cx, session, capabilities))
+) -> Result<bool> {
+    let mut is_added = false;
+    for collection in M::COLLECTIONS {
+        is_added |= collection.begin(cx, session, capabilities)?;
+    }
+    Ok(is_added)
 }
 
 pub(crate) fn end<M: Module>(
@@ -78,16 +133,27 @@ pub(crate) fn end<M: Module>(
     }
     if !is_done {
         // An operation has limits, so another one removes the rest.
-        let now = cx.time();
-        cx.set_timer([END_TIMER, &session.to_bytes()].concat(), now, b"");
+        end_later(cx, session, reason);
     }
     Ok(())
+}
+
+pub(super) fn end_later<M: Module>(
+    cx: &mut Context<'_, M>,
+    session: SessionId,
+    reason: SessionEnd,
+) {
+    let payload = if reason == SessionEnd::ClosedByClient { CLOSED_BY_CLIENT } else { b"" };
+    let now = cx.time();
+    cx.set_timer([END_TIMER, &session.to_bytes()].concat(), now, payload);
 }
 
 /// Returns false if the timer belongs to the module itself.
 pub(crate) fn timer<M: Module>(cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
     if let Some(id) = timer.key.strip_prefix(END_TIMER).and_then(|id| id.try_into().ok()) {
-        end(cx, SessionId::from_bytes(id), SessionEnd::Other)?;
+        let is_closed = timer.payload == CLOSED_BY_CLIENT;
+        let reason = if is_closed { SessionEnd::ClosedByClient } else { SessionEnd::Other };
+        end(cx, SessionId::from_bytes(id), reason)?;
         return Ok(true);
     }
     for collection in M::COLLECTIONS {
@@ -109,11 +175,17 @@ pub(super) fn check_listed<M: Module>(name: &str) {
 pub(crate) fn check_data<M: Module>(store: Store<'_>, start: &[u8]) -> Result<Vec<u8>> {
     let entries = store.scan(start, &[], Order::Ascending, CHECKED_ENTRIES, CHECKED_BYTES)?;
     let (mut decoded, mut unknown) = (0_u32, Vec::new());
+    let (mut last, mut budget) = (None, Budget::new(CHECKED_BYTES));
     for (key, value) in &entries {
+        if budget.is_spent() {
+            break;
+        }
+        last = Some(key);
         let mut collections = M::COLLECTIONS.iter();
-        match collections.find_map(|collection| collection.check_entry(key, value)) {
-            Some(checked) => {
+        match collections.find_map(|owner| Some((owner, owner.check_entry(key, value)?))) {
+            Some((owner, checked)) => {
                 checked.map_err(|error| with_key(&error, key))?;
+                owner.check_indexes(store, key, value, &mut budget)?;
                 decoded += 1;
             }
             None => {
@@ -125,7 +197,7 @@ pub(crate) fn check_data<M: Module>(store: Store<'_>, start: &[u8]) -> Result<Ve
             }
         }
     }
-    let next = entries.last().map_or_else(Vec::new, |(last, _)| range::after(last.clone()));
+    let next = last.map_or_else(Vec::new, |last| range::after(last.clone()));
     let length = next.len() as u32;
     Ok([&decoded.to_le_bytes(), &length.to_le_bytes(), &*next, &unknown.join(&0)].concat())
 }

@@ -6,17 +6,20 @@ use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
 use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{Codec, Malformed, Raw, to_json};
+use crate::codec::{Codec, Json, Malformed, Raw, from_json, to_json};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::Level;
 use crate::log;
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId, Timestamp};
+use crate::store::atomic::atomically;
+use crate::store::budget::Budget;
 use crate::store::collection::check_listed;
+use crate::store::range::Bounds;
 use crate::store::{Collection, Item, Map, Name, Timers, sealed};
 
 /// Jobs for clients, such as mails to send: `const MAILS: Jobs<Mail> = Jobs::new("mails")`.
@@ -29,7 +32,8 @@ use crate::store::{Collection, Item, Map, Name, Timers, sealed};
 /// - If the session of the worker ends, another worker gets the job. The same happens if the worker does
 ///   not report in time. [`Jobs::renew`] gives it more time.
 /// - After [`Jobs::fail`], the job is tried again, after 1 s, then 2 s, 4 s and so on up to a minute.
-/// - After its last attempt, the job has failed. [`Jobs::failed_after`] lists these jobs.
+/// - After its last attempt, the job has failed, and [`Module::job_failed`] is called.
+///   [`Jobs::failed_after`] lists these jobs.
 ///
 /// So a job may run more than once, although it is finished only once.
 ///
@@ -133,6 +137,13 @@ pub struct Job<J> {
     pub error: Option<String>,
 }
 
+/// Names a job whose last attempt has failed. [`Jobs::failed`] returns the job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FailedJob {
+    collection: &'static str,
+    id: u64,
+}
+
 /// State of a [`Job`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -165,9 +176,18 @@ pub struct JobTotals {
     pub finished: u64,
 }
 
-/// Maximum size of a new job in JSON. A worker with all slots in use then stays within the limits of an
-/// operation, in which its jobs go to other workers.
+/// Maximum size of a new job in JSON.
 const JOB_BYTES_MAX: usize = 128 << 10;
+/// An operation moves jobs to or from a worker until they reach this size. A timer moves the rest.
+const MOVED_AT_ONCE: Budget = Budget::new(64 << 10);
+/// Prefix of the timer that gives a worker more jobs. The collection and the session follow.
+const ASSIGN_TIMER: &[u8] = b"\0assign\0";
+/// Flag in the id of a timer: it restarts the leases and pauses of the jobs after that id. No job has such
+/// an id, so older releases ignore the timer.
+const RESTART: u64 = 1 << 63;
+/// Limits of one such timer.
+const RESTARTED_JOBS: u32 = 500;
+const RESTARTED_BYTES: usize = 256 << 10;
 /// Maximum length of an error text, in bytes. The rest is cut off.
 const ERROR_BYTES_MAX: usize = 1024;
 /// Maximum length of a capability with its value, in bytes.
@@ -228,6 +248,16 @@ impl<J> Job<J> {
             lease_seconds: 60,
             error: None,
         }
+    }
+
+    /// Returns the pause after the current attempt.
+    fn pause(&self) -> Duration {
+        let doublings = self.attempt.saturating_sub(1).min(16);
+        Duration::from_secs((1 << doublings).min(PAUSE_SECONDS_MAX))
+    }
+
+    fn lease(&self) -> Duration {
+        Duration::from_secs(self.lease_seconds.into())
     }
 }
 
@@ -332,6 +362,32 @@ impl<J> Jobs<J> {
     const fn timers(&self) -> Timers<u64> {
         Timers::new(self.name)
     }
+
+    fn assign_timer_prefix(&self) -> Vec<u8> {
+        [ASSIGN_TIMER, &Name(self.name).prefix()].concat()
+    }
+
+    /// Sets the timers of the next jobs after the id `after` again. A version of the module without this
+    /// collection may have got the timers, and the jobs would then never continue.
+    fn restart_timers<M: Module>(&self, cx: &mut Context<'_, M>, after: u64) -> Result<()> {
+        let (name, now) = (Name(self.name), cx.time());
+        let bounds = Bounds::of(name, &ids_after(JOB, after));
+        let mut last = None;
+        for (_, value) in bounds.first(cx.store(), RESTARTED_JOBS, RESTARTED_BYTES)? {
+            let job: Job<IgnoredAny> =
+                from_json(&value).map_err(|error| Error::malformed_state(self.name, &error))?;
+            match job.state {
+                JobState::Running => self.timers().set(cx, &job.id, now.after(job.lease())),
+                JobState::Pausing => self.timers().set(cx, &job.id, now.after(job.pause())),
+                JobState::Waiting | JobState::Failed => {}
+            }
+            last = Some(job.id);
+        }
+        if let Some(last) = last {
+            self.timers().set(cx, &(RESTART | last), now);
+        }
+        Ok(())
+    }
 }
 
 impl<J: Serialize + DeserializeOwned> Jobs<J> {
@@ -341,6 +397,25 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
     /// [`Error::MALFORMED_STATE`].
     pub fn get(&self, cx: &ReadContext<'_>, id: u64) -> Result<Option<Job<J>>> {
         self.jobs().get(cx, &(JOB, id))
+    }
+
+    /// Returns the job for [`Module::job_failed`], or `None` if it belongs to another collection.
+    ///
+    /// # Errors
+    /// [`Error::MALFORMED_STATE`].
+    pub fn failed(&self, cx: &ReadContext<'_>, job: FailedJob) -> Result<Option<Job<J>>> {
+        if job.collection != self.name {
+            return Ok(None);
+        }
+        self.get(cx, job.id)
+    }
+
+    /// Returns a job that is to be moved, and counts its size.
+    fn load(&self, cx: &ReadContext<'_>, id: u64, budget: &mut Budget) -> Result<Option<Job<J>>> {
+        let name = Name(self.name);
+        let stored = cx.store().get(&name.key(&(JOB, id)))?;
+        budget.spend(stored.as_ref().map_or(0, Vec::len));
+        stored.map(|stored| name.decode_value::<Job<J>, Json>(&stored)).transpose()
     }
 
     /// Returns the jobs with larger ids than `id`, in order. They include the failed ones.
@@ -386,7 +461,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         let id = self.totals(cx)?.submitted + 1;
         job.id = id;
         job.lease_seconds = job.lease_seconds.max(1);
-        self.assign_or_wait(cx, job)?;
+        atomically(cx, |cx| self.assign_or_wait(cx, job))?;
         Ok(id)
     }
 
@@ -401,14 +476,14 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         id: u64,
     ) -> Result<Job<J>> {
         let job = self.assigned(cx, id)?;
-        self.delete(cx, &job, true)?;
+        atomically(cx, |cx| self.delete(cx, &job, true))?;
         Ok(job)
     }
 
     /// Tries a job again after a pause, because the calling session could not do it.
     ///
     /// # Errors
-    /// As [`Jobs::finish`].
+    /// As [`Jobs::finish`]; the error of [`Module::job_failed`].
     pub fn fail<M: Module<Request: From<Job<J>>>>(
         &self,
         cx: &mut Context<'_, M>,
@@ -417,10 +492,12 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
     ) -> Result<()> {
         let session = cx.require_session()?;
         let job = self.assigned(cx, id)?;
-        let doublings = job.attempt.saturating_sub(1).min(16);
-        let pause = Duration::from_secs((1 << doublings).min(PAUSE_SECONDS_MAX));
-        self.end_attempt(cx, job, error, Some(pause))?;
-        self.release(cx, session, id)
+        let pause = job.pause();
+        atomically(cx, |cx| {
+            let failed = self.end_attempt(cx, job, error, Some(pause))?;
+            self.release(cx, session, id)?;
+            self.report(cx, failed)
+        })
     }
 
     /// Starts the lease of a job again, because the calling session is still busy with it.
@@ -443,7 +520,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         id: u64,
     ) -> Result<Option<Job<J>>> {
         let job = self.get(cx, id)?;
-        job.iter().try_for_each(|job| self.delete(cx, job, false))?;
+        job.iter().try_for_each(|job| atomically(cx, |cx| self.delete(cx, job, false)))?;
         Ok(job)
     }
 
@@ -497,6 +574,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         cx: &mut Context<'_, M>,
         worker: &mut Worker,
     ) -> Result<()> {
+        let mut budget = MOVED_AT_ONCE;
         while worker.is_free() {
             let mut oldest = None;
             for capability in &worker.capabilities {
@@ -508,8 +586,13 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
             let Some(key) = oldest else {
                 break;
             };
+            if budget.is_spent() {
+                let (prefix, now) = (self.assign_timer_prefix(), cx.time());
+                cx.set_timer([&*prefix, &worker.session.to_bytes()].concat(), now, b"");
+                break;
+            }
             self.waiting().remove(cx, &key)?;
-            if let Some(job) = self.get(cx, key.1)? {
+            if let Some(job) = self.load(cx, key.1, &mut budget)? {
                 self.assign(cx, worker, job)?;
             }
         }
@@ -550,18 +633,20 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
             }
             Ok(())
         })?;
-        self.end_attempt(cx, job, "the worker did not report in time", None)?;
-        self.update_worker(cx, session, |cx, worker| self.assign_waiting(cx, worker))
+        let failed = self.end_attempt(cx, job, "the worker did not report in time", None)?;
+        self.update_worker(cx, session, |cx, worker| self.assign_waiting(cx, worker))?;
+        self.report(cx, failed)
     }
 
     /// Handles an attempt that came to nothing. Without a pause, the job is tried again at once.
+    /// [`Jobs::report`] must get the result.
     fn end_attempt<M: Module<Request: From<Job<J>>>>(
         &self,
         cx: &mut Context<'_, M>,
         mut job: Job<J>,
         error: &str,
         pause: Option<Duration>,
-    ) -> Result<()> {
+    ) -> Result<Option<FailedJob>> {
         self.timers().cancel(cx, &job.id);
         job.error = Some(error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned());
         job.attempts_left = job.attempts_left.saturating_sub(1);
@@ -569,26 +654,40 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
             job.worker = None;
             self.failed_ids().insert(cx, &(FAILED, job.id), &())?;
             self.save(cx, &mut job, JobState::Failed)?;
-            return self.delete_oldest_failed(cx);
+            return Ok(Some(FailedJob { collection: self.name, id: job.id }));
         }
         let Some(pause) = pause else {
-            return self.assign_or_wait(cx, job);
+            return self.assign_or_wait(cx, job).map(|()| None);
         };
         job.worker = None;
         let due = cx.time().after(pause);
         self.timers().set(cx, &job.id, due);
-        self.save(cx, &mut job, JobState::Pausing)
+        self.save(cx, &mut job, JobState::Pausing).map(|()| None)
     }
 
-    fn delete_oldest_failed<M: Module<Request: From<Job<J>>>>(
-        &self,
-        cx: &mut Context<'_, M>,
-    ) -> Result<()> {
-        if self.totals(cx)?.failed <= FAILED_MAX {
+    /// Calls the module for a failed job. The module may use this collection, so all workers must be
+    /// stored before.
+    fn report<M: Module>(&self, cx: &mut Context<'_, M>, failed: Option<FailedJob>) -> Result<()> {
+        let Some(failed) = failed else {
+            return Ok(());
+        };
+        M::job_failed(cx, failed)?;
+        self.delete_oldest_failed(cx)
+    }
+
+    fn delete_oldest_failed<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<()> {
+        let mut totals = self.totals(cx)?;
+        if totals.failed <= FAILED_MAX {
             return Ok(());
         }
-        let oldest = self.failed_after(cx, 0).next().transpose()?;
-        oldest.iter().try_for_each(|job| self.delete(cx, job, false))
+        let oldest = self.failed_ids().keys(cx, ids_after(FAILED, 0)).next().transpose()?;
+        let Some((_, id)) = oldest else {
+            return Ok(());
+        };
+        totals.failed -= 1;
+        self.stored_totals().set(cx, &totals)?;
+        self.failed_ids().remove(cx, &(FAILED, id))?;
+        self.jobs().remove(cx, &(JOB, id))
     }
 
     fn delete<M: Module<Request: From<Job<J>>>>(
@@ -639,7 +738,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
     }
 
     fn start_lease<M: Module>(&self, cx: &mut Context<'_, M>, job: &Job<J>) {
-        let due = cx.time().after(Duration::from_secs(job.lease_seconds.into()));
+        let due = cx.time().after(job.lease());
         self.timers().set(cx, &job.id, due);
     }
 
@@ -704,12 +803,24 @@ where
         }
     }
 
+    fn activate(&self, cx: &mut Context<'_, M>) -> Result<()> {
+        let (totals, now) = (self.totals(cx)?, cx.time());
+        if totals.running + totals.pausing > 0 {
+            self.timers().set(cx, &RESTART, now);
+        }
+        Ok(())
+    }
+
+    fn sessions_prefix(&self) -> Option<Vec<u8>> {
+        Some(Name(self.name).key(&WORKER))
+    }
+
     fn begin(
         &self,
         cx: &mut Context<'_, M>,
         session: SessionId,
         capabilities: &Capabilities,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let slots = capabilities.get(SLOTS_CAPABILITY).and_then(|slots| slots.parse().ok());
         let capabilities: Vec<String> = capabilities
             .iter()
@@ -717,8 +828,8 @@ where
             .map(|(name, value)| format!("{name}={value}"))
             .filter(|capability| capability.len() <= CAPABILITY_BYTES_MAX)
             .collect();
-        if capabilities.is_empty() {
-            return Ok(());
+        if capabilities.is_empty() || self.workers().contains(cx, &(WORKER, session))? {
+            return Ok(false);
         }
         let mut worker = Worker {
             session,
@@ -729,7 +840,8 @@ where
             lost: 0,
         };
         self.assign_waiting(cx, &mut worker)?;
-        self.replace_worker(cx, None, Some(&worker))
+        self.replace_worker(cx, None, Some(&worker))?;
+        Ok(true)
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) -> Result<bool> {
@@ -739,24 +851,43 @@ where
         self.replace_worker(cx, Some(&worker), None)?;
         // The oldest job gets the next free worker.
         worker.jobs.sort_unstable();
-        for id in worker.jobs {
-            let Some(mut job) = self.get(cx, id)?.filter(|job| job.worker == Some(session)) else {
+        let mut budget = MOVED_AT_ONCE;
+        while !worker.jobs.is_empty() {
+            if budget.is_spent() {
+                // Without slots, the worker only keeps the list of the other jobs.
+                worker.slots = 0;
+                self.replace_worker(cx, None, Some(&worker))?;
+                return Ok(false);
+            }
+            let job = self.load(cx, worker.jobs.remove(0), &mut budget)?;
+            let Some(mut job) = job.filter(|job| job.worker == Some(session)) else {
                 continue;
             };
             if reason == SessionEnd::ClosedByClient {
                 // The worker gave the job back on purpose, so this attempt does not count.
                 job.attempts_left = job.attempts_left.saturating_add(1);
             }
-            self.end_attempt(cx, job, "the session of the worker has ended", None)?;
+            let failed = self.end_attempt(cx, job, "the session of the worker has ended", None)?;
+            self.report(cx, failed)?;
         }
         Ok(true)
     }
 
-    /// Handles the end of a lease or a pause.
+    /// Handles the end of a lease or a pause, or continues the work of an earlier operation.
     fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
+        let session = timer.key.strip_prefix(&*self.assign_timer_prefix());
+        if let Some(session) = session.and_then(|id| id.try_into().ok()).map(SessionId::from_bytes)
+        {
+            self.update_worker(cx, session, |cx, worker| self.assign_waiting(cx, worker))?;
+            return Ok(true);
+        }
         let Some(id) = self.timers().fired(cx, timer)? else {
             return Ok(false);
         };
+        if id & RESTART != 0 {
+            self.restart_timers(cx, id & !RESTART)?;
+            return Ok(true);
+        }
         let Some(job) = self.get(cx, id)? else {
             return Ok(true);
         };

@@ -138,6 +138,11 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         cx.store_mut().delete(&self.name.key(key))
     }
 
+    /// Returns all entries, in order of their keys.
+    pub fn iter<'a>(&self, cx: &'a ReadContext<'_>) -> Range<'a, K, V, C> {
+        Range::new(cx.store(), self.name, Bounds::all(self.name))
+    }
+
     /// Returns the entries with keys in `bounds`, in order.
     pub fn range<'a, Q>(
         &self,

@@ -6,6 +6,7 @@ use crate::codec::Codec;
 use crate::context::Context;
 use crate::error::Result;
 use crate::module::Module;
+use crate::store::atomic::Writes;
 use crate::store::range::Bounds;
 use crate::store::{Item, Key, Map, Name};
 
@@ -25,7 +26,8 @@ pub struct Piece {
 }
 
 impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
-    /// Converts values that an older module stored as type `W` with codec `D`.
+    /// Converts values that an older module stored as type `W` with codec `D`. If the codec stays,
+    /// [`Map::migrate`] is simpler.
     ///
     /// Converts the next `limit` values in order of their keys, but at most 10 000 values and about
     /// 4 MiB. `from` is empty for the first call, and then [`Piece::next`] of the previous call.
@@ -100,12 +102,14 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
             bounds = bounds.after(from);
         }
         let entries = bounds.first(cx.store(), limit, BATCH_BYTES_MAX)?;
+        let mut writes = Writes::default();
         for (stored, value) in &entries {
             let key = name.decode_key(stored)?;
             let old = name.decode_value::<W, D>(value)?;
             let new = C::encode(&convert(&key, old)?)?;
-            cx.store_mut().put(stored, &new)?;
+            writes.put(stored.clone(), new)?;
         }
+        writes.apply(cx);
         Ok(Piece {
             entries: entries.len() as u32,
             next: entries.into_iter().next_back().map(|(last, _)| last),
@@ -207,11 +211,13 @@ fn move_entries<M: Module>(
         return Ok(0);
     }
     let entries = Bounds::all(old).first(cx.store(), limit, BATCH_BYTES_MAX)?;
-    for (stored, value) in &entries {
+    let (count, mut writes) = (entries.len() as u32, Writes::default());
+    for (stored, value) in entries {
         let mut moved = new.prefix();
         moved.extend_from_slice(&stored[old.prefix().len()..]);
-        cx.store_mut().put(&moved, value)?;
-        cx.store_mut().delete(stored)?;
+        writes.put(moved, value)?;
+        writes.delete(stored)?;
     }
-    Ok(entries.len() as u32)
+    writes.apply(cx);
+    Ok(count)
 }

@@ -8,7 +8,7 @@ use std::vec;
 use crate::codec::{Codec, Raw};
 use crate::error::Result;
 use crate::host::{Entry, KEY_BYTES_MAX, KeyRange, Order, Parts, SCAN_KEYS_MAX};
-use crate::store::{EncodeKey, Key, Name, Store, StoreMut, check_key};
+use crate::store::{EncodeKey, Key, Name, Page, Store, StoreMut, check_key};
 
 /// Number of entries in the first batch. Each batch is twice as large as the previous one, so both
 /// short and long reads are cheap.
@@ -33,6 +33,21 @@ impl Bounds {
         let end = match bounds.end_bound() {
             Bound::Included(key) => after(name.key(key)),
             Bound::Excluded(key) => name.key(key),
+            Bound::Unbounded => past(name.prefix()),
+        };
+        Self { start, end }
+    }
+
+    /// Returns the range of the keys whose first field is in `bounds`.
+    pub(super) fn of_prefixes<Q: EncodeKey>(name: Name, bounds: &impl RangeBounds<Q>) -> Self {
+        let start = match bounds.start_bound() {
+            Bound::Included(first) => name.key(first),
+            Bound::Excluded(first) => past(name.key(first)),
+            Bound::Unbounded => name.prefix(),
+        };
+        let end = match bounds.end_bound() {
+            Bound::Included(first) => past(name.key(first)),
+            Bound::Excluded(first) => name.key(first),
             Bound::Unbounded => past(name.prefix()),
         };
         Self { start, end }
@@ -104,10 +119,10 @@ pub(super) fn past(mut prefix: Vec<u8>) -> Vec<u8> {
 }
 
 /// Reads stored entries in batches.
-struct Cursor<'a> {
+pub(super) struct Cursor<'a> {
     store: Store<'a>,
     bounds: Bounds,
-    order: Order,
+    pub(super) order: Order,
     parts: Parts,
     batch: vec::IntoIter<Entry>,
     batch_entries: u32,
@@ -115,7 +130,7 @@ struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    fn new(store: Store<'a>, bounds: Bounds, parts: Parts) -> Self {
+    pub(super) fn new(store: Store<'a>, bounds: Bounds, parts: Parts) -> Self {
         Self {
             store,
             bounds,
@@ -127,7 +142,16 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    fn next(&mut self) -> Result<Option<Entry>> {
+    /// Skips the entries up to the stored key `last`. A client can send any key, so the range never grows.
+    pub(super) fn continue_after(&mut self, last: Vec<u8>) {
+        let Bounds { start, end } = &mut self.bounds;
+        match self.order {
+            Order::Ascending => *start = after(last).max(std::mem::take(start)),
+            Order::Descending => *end = last.min(std::mem::take(end)),
+        }
+    }
+
+    pub(super) fn next(&mut self) -> Result<Option<Entry>> {
         if let Some(entry) = self.batch.next() {
             return Ok(Some(entry));
         }
@@ -192,6 +216,24 @@ impl<'a, K, V, C> Range<'a, K, V, C> {
     }
 }
 
+impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
+    /// Returns the next entries as a [`Page`]. Call this before reading any entry.
+    ///
+    /// `after` is `None` for the first page, and then [`Page::next`] of the previous one. It stays valid
+    /// if entries change, and never leads out of the range. A page has `limit` entries, from 1 to 10,000,
+    /// but ends after the entry that reaches 256 KiB.
+    ///
+    /// # Errors
+    /// [`Error::MALFORMED_PAYLOAD`](crate::Error::MALFORMED_PAYLOAD) if `after` is no cursor; the errors
+    /// of the iterator.
+    pub fn page(self, after: Option<&str>, limit: u32) -> Result<Page<(K, V)>> {
+        let name = self.name;
+        Page::read(self.cursor, name, after, limit, |key, value| {
+            Ok(((name.decode_key(key)?, name.decode_value::<V, C>(value)?), value.len()))
+        })
+    }
+}
+
 impl<K: Key, V, C: Codec<V>> Iterator for Range<'_, K, V, C> {
     type Item = Result<(K, V)>;
 
@@ -234,6 +276,16 @@ impl<'a, K> SetRange<'a, K> {
     #[must_use]
     pub fn descending(self) -> Self {
         Self { entries: self.entries.descending() }
+    }
+}
+
+impl<K: Key> SetRange<'_, K> {
+    /// Returns the next keys as a [`Page`].
+    ///
+    /// # Errors
+    /// As [`Range::page`].
+    pub fn page(self, after: Option<&str>, limit: u32) -> Result<Page<K>> {
+        Ok(self.entries.page(after, limit)?.map(|(key, ())| key))
     }
 }
 

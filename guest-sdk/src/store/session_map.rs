@@ -11,6 +11,8 @@ use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
 use crate::session::{SessionEnd, SessionId};
+use crate::store::atomic::Writes;
+use crate::store::budget::Budget;
 use crate::store::collection::{REMOVED_AT_ONCE, check_listed};
 use crate::store::{Collection, Key, Map, Name, Set, sealed};
 
@@ -78,6 +80,8 @@ pub struct SessionMap<K, V> {
 const ENTRY: bool = false;
 /// First field of the keys with a session and then the key of its entry.
 const BY_SESSION: bool = true;
+/// The end of a session reads about this number of bytes in one operation.
+const READ_AT_ONCE: Budget = Budget::new(4 << 20);
 
 impl<K, V> SessionMap<K, V> {
     /// Creates a handle for the map with this name. Every collection of a module needs its own name.
@@ -125,9 +129,10 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         if self.get(cx, key)?.is_some_and(|(owner, _)| owner != session) {
             return Ok(false);
         }
-        self.by_session().insert(cx, &((BY_SESSION, session), key.clone()))?;
-        let entry = to_json(&(session, value))?;
-        cx.store_mut().put(&Name(self.name).key(&(ENTRY, key)), &entry)?;
+        let (name, mut writes) = (Name(self.name), Writes::default());
+        writes.put(name.key(&(BY_SESSION, session, key)), Vec::new())?;
+        writes.put(name.key(&(ENTRY, key)), to_json(&(session, value))?)?;
+        writes.apply(cx);
         Ok(true)
     }
 
@@ -141,11 +146,27 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         session: SessionId,
         key: &K,
     ) -> Result<bool> {
-        let is_owner = self.by_session().remove(cx, &((BY_SESSION, session), key.clone()))?;
-        if is_owner {
-            self.entries().remove(cx, &(ENTRY, key.clone()))?;
+        Ok(self.release(cx, session, key)?.0)
+    }
+
+    /// Removes the key of a session. Returns whether the session owned it, and the bytes that were read.
+    fn release<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        session: SessionId,
+        key: &K,
+    ) -> Result<(bool, usize)> {
+        if !self.by_session().remove(cx, &((BY_SESSION, session), key.clone()))? {
+            return Ok((false, 0));
         }
-        Ok(is_owner)
+        // Older releases listed a key for a session even if its insert failed. The entry has the real owner.
+        let stored = Name(self.name).key(&(ENTRY, key));
+        let entry = cx.store().get(&stored)?.unwrap_or_default();
+        let is_owner = entry.starts_with(format!("[\"{session}\"").as_bytes());
+        if is_owner {
+            cx.store_mut().delete(&stored)?;
+        }
+        Ok((is_owner, entry.len()))
     }
 
     /// Returns all keys with their session and value, in order.
@@ -188,10 +209,18 @@ where
         }
     }
 
+    fn sessions_prefix(&self) -> Option<Vec<u8>> {
+        Some(Name(self.name).key(&BY_SESSION))
+    }
+
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {
         let keys: Vec<K> = self.keys(cx, session).take(REMOVED_AT_ONCE).collect::<Result<_>>()?;
+        let mut budget = READ_AT_ONCE;
         for key in &keys {
-            self.remove(cx, session, key)?;
+            if budget.is_spent() {
+                return Ok(false);
+            }
+            budget.spend(self.release(cx, session, key)?.1);
         }
         Ok(keys.len() < REMOVED_AT_ONCE)
     }

@@ -122,18 +122,25 @@ impl<M: Module> Collection<M> for Sessions {
         }
     }
 
+    fn sessions_prefix(&self) -> Option<Vec<u8>> {
+        Some(Name(self.name).key(&BY_SESSION))
+    }
+
     fn begin(
         &self,
         cx: &mut Context<'_, M>,
         session: SessionId,
         capabilities: &Capabilities,
-    ) -> Result<()> {
+    ) -> Result<bool> {
+        if self.by_session().contains(cx, &(BY_SESSION, session))? {
+            return Ok(false);
+        }
         self.by_session().insert(cx, &(BY_SESSION, session), capabilities)?;
         for (name, value) in capabilities {
             let key = (BY_CAPABILITY, name.clone(), session);
             self.by_capability().insert(cx, &key, value)?;
         }
-        Ok(())
+        Ok(true)
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {

@@ -110,6 +110,11 @@ impl<K: Key> Set<K> {
         Ok(was_there)
     }
 
+    /// Returns all keys, in order.
+    pub fn iter<'a>(&self, cx: &'a ReadContext<'_>) -> SetRange<'a, K> {
+        self.map.keys::<K>(cx, ..)
+    }
+
     /// Returns the keys in `bounds`, in order.
     pub fn range<'a, Q>(
         &self,

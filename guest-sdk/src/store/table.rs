@@ -7,9 +7,14 @@ use std::ops::RangeBounds;
 use crate::codec::{Codec, Json};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
-use crate::host::Order;
 use crate::module::Module;
-use crate::store::{Collection, EncodeKey, Key, Map, Name, Range, Set, Store, StoreMut, sealed};
+use crate::store::atomic::Writes;
+use crate::store::budget::{Budget, visit};
+use crate::store::index::IndexEntry;
+use crate::store::range::Bounds;
+use crate::store::{
+    Collection, EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, Store, TableIndex, sealed,
+};
 
 /// A map with indexes, which always match its entries.
 ///
@@ -58,39 +63,11 @@ use crate::store::{Collection, EncodeKey, Key, Map, Name, Range, Set, Store, Sto
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 ///
-/// To add an index to existing data, remove and insert each entry in a migration.
+/// List the table in [`Module::COLLECTIONS`]. A deployment then fills a new or changed index, or is
+/// refused if the rows do not fit into it.
 pub struct Table<K: 'static, V: 'static, C = Json> {
     entries: Map<K, V, C>,
     indexes: &'static [&'static dyn TableIndex<K, V>],
-}
-
-/// Finds the entries of a [`Table`] by a field of their values.
-pub struct Index<I, K, V> {
-    name: &'static str,
-    is_unique: bool,
-    field: fn(&V) -> Option<I>,
-    entries: Set<(I, K)>,
-}
-
-/// An [`Index`] with any type of field.
-pub trait TableIndex<K, V>: sealed::Sealed {
-    /// Fails if the index is unique, and another entry has the same field.
-    #[doc(hidden)]
-    fn check(&self, store: Store<'_>, key: &K, new: &V) -> Result<()>;
-
-    /// Replaces the field of an entry.
-    #[doc(hidden)]
-    fn replace(
-        &self,
-        store: &mut StoreMut<'_>,
-        key: &K,
-        old: Option<&V>,
-        new: Option<&V>,
-    ) -> Result<()>;
-
-    /// As [`Collection::check_entry`].
-    #[doc(hidden)]
-    fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>>;
 }
 
 impl<K, V, C> Table<K, V, C> {
@@ -117,17 +94,21 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.entries.get(cx, key)
     }
 
+    /// Returns true if the table contains `key`.
+    ///
+    /// # Errors
+    /// [`Error::KEY_TOO_LONG`].
+    pub fn contains(&self, cx: &ReadContext<'_>, key: &K) -> Result<bool> {
+        self.entries.contains(cx, key)
+    }
+
     /// Sets the value of `key`.
     ///
     /// # Errors
     /// [`Error::NOT_UNIQUE`] if another entry has the same field in a unique index. Also the errors of
-    /// [`Map::insert`].
+    /// [`Map::insert`]. The table is then unchanged.
     pub fn insert<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, value: &V) -> Result<()> {
-        for index in self.indexes {
-            index.check(cx.store(), key, value)?;
-        }
-        self.replace_fields(cx, key, Some(value))?;
-        self.entries.insert(cx, key, value)
+        self.replace(cx, key, Some(value))
     }
 
     /// Removes `key` and its value, if it exists.
@@ -135,21 +116,41 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     /// # Errors
     /// [`Error::KEY_TOO_LONG`], [`Error::MALFORMED_STATE`].
     pub fn remove<M: Module>(&self, cx: &mut Context<'_, M>, key: &K) -> Result<()> {
-        self.replace_fields(cx, key, None)?;
-        self.entries.remove(cx, key)
+        self.replace(cx, key, None)
     }
 
-    fn replace_fields<M: Module>(
-        &self,
-        cx: &mut Context<'_, M>,
-        key: &K,
-        new: Option<&V>,
-    ) -> Result<()> {
+    fn replace<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, new: Option<&V>) -> Result<()> {
+        let name = self.entries.name();
+        let stored = name.key(key);
+        let encoded = &stored[name.0.len() + 1..];
         let old = self.get(cx, key)?;
+        let mut writes = Writes::default();
         for index in self.indexes {
-            index.replace(&mut cx.store_mut(), key, old.as_ref(), new)?;
+            let [old, new] = [old.as_ref(), new].map(|value| index.entry(encoded, value?));
+            if let Some(new) = &new {
+                new.check_unique(cx.store())?;
+            }
+            if old == new {
+                continue;
+            }
+            if let Some(old) = old {
+                writes.delete(old.stored)?;
+            }
+            if let Some(new) = new {
+                writes.put(new.stored, Vec::new())?;
+            }
         }
+        match new {
+            Some(value) => writes.put(stored, C::encode(value)?)?,
+            None => writes.delete(stored)?,
+        }
+        writes.apply(cx);
         Ok(())
+    }
+
+    /// Returns all entries, in order of their keys.
+    pub fn iter<'a>(&self, cx: &'a ReadContext<'_>) -> Range<'a, K, V, C> {
+        self.entries.iter(cx)
     }
 
     /// Returns the entries with keys in `bounds`, in order.
@@ -164,94 +165,220 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     {
         self.entries.range(cx, bounds)
     }
-}
 
-impl<I, K, V> Index<I, K, V> {
-    /// Creates an index. `field` returns the field of a value, or `None` if the entry should not be in
-    /// the index.
-    ///
-    /// # Panics
-    /// As [`Table::new`].
-    pub const fn new(name: &'static str, field: fn(&V) -> Option<I>) -> Self {
-        Self { name, is_unique: false, field, entries: Set::new(name) }
+    /// Returns the entries whose first key field is `first`, in order.
+    pub fn prefix<'a, Q>(&self, cx: &'a ReadContext<'_>, first: &Q) -> Range<'a, K, V, C>
+    where
+        K: HasPrefix<Q>,
+        Q: EncodeKey + ?Sized,
+    {
+        self.entries.prefix(cx, first)
     }
 
-    /// Creates an index in which a field belongs to one entry at most.
-    ///
-    /// # Panics
-    /// As [`Table::new`].
-    pub const fn unique(name: &'static str, field: fn(&V) -> Option<I>) -> Self {
-        Self { name, is_unique: true, field, entries: Set::new(name) }
-    }
-}
-
-impl<I: Key, K: Key, V> Index<I, K, V> {
-    /// Returns the keys of the entries with this field, in order.
-    pub fn keys<'a>(
-        &self,
-        cx: &'a ReadContext<'_>,
-        field: &I,
-    ) -> impl Iterator<Item = Result<K>> + use<'a, I, K, V> {
-        self.entries.prefix(cx, field).map(|entry| entry.map(|(_, key)| key))
-    }
-
-    /// Returns the key of the first entry with this field, if there is one.
+    /// Returns the first entry that has this field in `index`, if there is one.
     ///
     /// # Errors
     /// [`Error::KEY_TOO_LONG`], [`Error::MALFORMED_STATE`].
-    pub fn find(&self, cx: &ReadContext<'_>, field: &I) -> Result<Option<K>> {
-        self.keys(cx, field).next().transpose()
+    ///
+    /// # Panics
+    /// If the table does not list the index.
+    pub fn find_by<I, Q>(
+        &self,
+        cx: &ReadContext<'_>,
+        index: &Index<I, K, V>,
+        field: &Q,
+    ) -> Result<Option<(K, V)>>
+    where
+        I: Key + Borrow<Q>,
+        Q: EncodeKey + ?Sized,
+    {
+        self.rows_by(cx, index, field).next().transpose()
     }
 
-    /// Returns the stored key for the field of an entry.
-    fn stored(&self, key: &K, value: Option<&V>) -> Option<Vec<u8>> {
-        let field = (self.field)(value?)?;
-        let mut stored = Name(self.name).key(&field);
-        key.encode(&mut stored);
-        Some(stored)
+    /// Returns the entries that have this field in `index`, in order of their keys.
+    ///
+    /// # Panics
+    /// If the table does not list the index.
+    pub fn rows_by<'a, I, Q>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        index: &Index<I, K, V>,
+        field: &Q,
+    ) -> Rows<'a, K, V, C>
+    where
+        I: Key + Borrow<Q>,
+        Q: EncodeKey + ?Sized,
+    {
+        self.rows(cx, index, Bounds::of_prefix(Name(index.name()), field))
+    }
+
+    /// Returns the entries whose field in `index` is in `bounds`, in order of fields and then keys.
+    ///
+    /// # Panics
+    /// If the table does not list the index.
+    pub fn range_by<'a, I: Key>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        index: &Index<I, K, V>,
+        bounds: impl RangeBounds<I>,
+    ) -> Rows<'a, K, V, C> {
+        self.rows(cx, index, Bounds::of_prefixes(Name(index.name()), &bounds))
+    }
+
+    /// Returns the entries whose field in `index` is a tuple that begins with `first`, in order of
+    /// fields and then keys.
+    ///
+    /// # Panics
+    /// If the table does not list the index.
+    pub fn prefix_by<'a, I, Q>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        index: &Index<I, K, V>,
+        first: &Q,
+    ) -> Rows<'a, K, V, C>
+    where
+        I: HasPrefix<Q>,
+        Q: EncodeKey + ?Sized,
+    {
+        self.rows(cx, index, Bounds::of_prefix(Name(index.name()), first))
+    }
+
+    fn rows<'a, I: Key>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        index: &Index<I, K, V>,
+        bounds: Bounds,
+    ) -> Rows<'a, K, V, C> {
+        let (table, name) = (self.entries.name(), index.name());
+        let is_listed = self.indexes.iter().any(|listed| listed.name() == name);
+        assert!(is_listed, "the table {:?} lacks the index {name:?}", table.0);
+        Rows::new::<I>(cx.store(), table, Name(name), bounds)
+    }
+
+    /// Converts the values that another version of the module stored as type `W`, and rebuilds the
+    /// indexes. [`Map::migrate`] has the rules and an example.
+    ///
+    /// # Errors
+    /// As [`Map::migrate`]; [`Error::NOT_UNIQUE`].
+    pub fn migrate<M: Module, W>(
+        &self,
+        cx: &mut Context<'_, M>,
+        mut convert: impl FnMut(W) -> V,
+    ) -> Result<()>
+    where
+        C: Codec<W>,
+    {
+        self.try_migrate(cx, |_, _, old| Ok(convert(old)))
+    }
+
+    /// As [`Table::migrate`], but `convert` also gets the key, can read other collections, and can fail.
+    ///
+    /// # Errors
+    /// As [`Table::migrate`]; the first error of `convert`.
+    pub fn try_migrate<M: Module, W>(
+        &self,
+        cx: &mut Context<'_, M>,
+        convert: impl FnMut(&ReadContext<'_>, K, W) -> Result<V>,
+    ) -> Result<()>
+    where
+        C: Codec<W>,
+    {
+        self.entries.convert(cx, convert, |cx, from, budget| self.repair(cx, from, budget))
+    }
+
+    /// Makes the indexes match the rows, from the stored key `from` on. Returns the key at which to
+    /// continue, if the budget ends first.
+    ///
+    /// Nothing records which function built an index, and a module without the index may have written
+    /// rows since. So this compares all entries.
+    fn repair<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        from: &[u8],
+        budget: &mut Budget,
+    ) -> Result<Option<Vec<u8>>> {
+        if self.indexes.is_empty() {
+            return Ok(None);
+        }
+        self.check_names::<M>()?;
+        let table = self.entries.name();
+        // Stale entries go first, because they would make a field look taken.
+        let mut names = self.indexes.iter().map(|index| Name(index.name())).chain([table]);
+        let first = names.position(|name| name.strip(from).is_some()).unwrap_or(0);
+        for index in &self.indexes[first..] {
+            let next = visit(cx, Name(index.name()), from, budget, |cx, stored, value, budget| {
+                if !value.is_empty() {
+                    return Err(name_is_taken(index.name()));
+                }
+                if self.is_stale(cx.store(), *index, stored, budget) {
+                    cx.store_mut().delete(stored)?;
+                }
+                Ok(())
+            })?;
+            if next.is_some() {
+                return Ok(next);
+            }
+        }
+        visit(cx, table, from, budget, |cx, stored, value, budget| {
+            for entry in self.index_entries(stored, value) {
+                budget.spend(entry.stored.len());
+                entry.fill(cx, &stored[table.0.len() + 1..])?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Fails if an index shares its name, because a repair would then delete the data of the other
+    /// collection.
+    fn check_names<M: Module>(&self) -> Result<()> {
+        let table = self.entries.name().0;
+        for (position, index) in self.indexes.iter().enumerate() {
+            let name = index.name();
+            let mut others = M::COLLECTIONS.iter().filter(|other| other.name() != table);
+            if name == table
+                || self.indexes[..position].iter().any(|other| other.name() == name)
+                || others.any(|other| other.name() == name || other.has_index(name))
+            {
+                return Err(name_is_taken(name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the entries that the indexes must have for a stored row.
+    ///
+    /// A row that cannot be decoded has none, and the check of the data reports it. An error here would
+    /// prevent a rollback in an emergency.
+    fn index_entries(&self, stored: &[u8], value: &[u8]) -> Vec<IndexEntry> {
+        let name = self.entries.name();
+        let (Ok(_), Ok(value)) = (name.decode_key::<K>(stored), C::decode(value)) else {
+            return Vec::new();
+        };
+        let key = &stored[name.0.len() + 1..];
+        self.indexes.iter().filter_map(|index| index.entry(key, &value)).collect()
+    }
+
+    /// Returns true if no row has this entry of an index. A row that cannot be decoded keeps its entries.
+    fn is_stale(
+        &self,
+        store: Store<'_>,
+        index: &dyn TableIndex<K, V>,
+        stored: &[u8],
+        budget: &mut Budget,
+    ) -> bool {
+        let Some(key) = index.row_key(stored) else { return true };
+        let Ok(Some(row)) = store.get(&[&self.entries.name().prefix(), key].concat()) else {
+            return true;
+        };
+        budget.spend(row.len());
+        let Ok(row) = C::decode(&row) else { return false };
+        index.entry(key, &row).is_none_or(|entry| entry.stored != stored)
     }
 }
 
-impl<I, K, V> sealed::Sealed for Index<I, K, V> {}
-
-impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
-    fn check(&self, store: Store<'_>, key: &K, new: &V) -> Result<()> {
-        let Some(field) = (self.field)(new).filter(|_| self.is_unique) else {
-            return Ok(());
-        };
-        let first = Name(self.name).key(&field);
-        let end = super::range::past(first.clone());
-        let found = store.scan(&first, &end, Order::Ascending, 1, 0)?;
-        if found.iter().all(|(stored, _)| Some(stored) == self.stored(key, Some(new)).as_ref()) {
-            return Ok(());
-        }
-        let message = format!("another entry has the same field in {}", self.name);
-        Err(Error::reserved(Error::NOT_UNIQUE, message))
-    }
-
-    fn replace(
-        &self,
-        store: &mut StoreMut<'_>,
-        key: &K,
-        old: Option<&V>,
-        new: Option<&V>,
-    ) -> Result<()> {
-        let (old, new) = (self.stored(key, old), self.stored(key, new));
-        if old == new {
-            return Ok(());
-        }
-        if let Some(old) = old {
-            store.delete(&old)?;
-        }
-        match new {
-            Some(new) => store.put(&new, b""),
-            None => Ok(()),
-        }
-    }
-
-    fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        self.entries.check_entry(key, value)
-    }
+fn name_is_taken(index: &str) -> Error {
+    let message = format!("the index {index} has the name of another collection: rename the index");
+    Error::reserved(Error::MALFORMED_STATE, message)
 }
 
 impl<K, V, C> sealed::Sealed for Table<K, V, C> {}
@@ -261,21 +388,52 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         self.entries.name().0
     }
 
+    fn has_index(&self, name: &str) -> bool {
+        self.indexes.iter().any(|index| index.name() == name)
+    }
+
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
         let mut indexes = self.indexes.iter();
         let checked = self.entries.check_entry(key, value);
         checked.or_else(|| indexes.find_map(|index| index.check_entry(key, value)))
+    }
+
+    fn check_indexes(
+        &self,
+        store: Store<'_>,
+        key: &[u8],
+        value: &[u8],
+        budget: &mut Budget,
+    ) -> Result<()> {
+        let wrong = match self.indexes.iter().find(|index| Name(index.name()).strip(key).is_some())
+        {
+            Some(index) => self.is_stale(store, *index, key, budget).then(|| index.name()),
+            None if self.indexes.is_empty() => None,
+            None => {
+                let mut entries = self.index_entries(key, value).into_iter();
+                entries.find(|entry| !entry.is_stored(store)).map(|entry| entry.index)
+            }
+        };
+        let Some(index) = wrong else { return Ok(()) };
+        let message = format!(
+            "the index {index} does not match its table: upgrade all nodes, so that a deployment \
+             fills it, or call migrate on the table in a new state version"
+        );
+        Err(Error::reserved(Error::MALFORMED_STATE, message))
+    }
+
+    fn prepare(
+        &self,
+        cx: &mut Context<'_, M>,
+        from: &[u8],
+        budget: &mut Budget,
+    ) -> Result<Option<Vec<u8>>> {
+        self.repair(cx, from, budget)
     }
 }
 
 impl<K, V, C> fmt::Debug for Table<K, V, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Table").field(&self.entries.name().0).finish()
-    }
-}
-
-impl<I, K, V> fmt::Debug for Index<I, K, V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Index").field(&self.name).finish()
     }
 }

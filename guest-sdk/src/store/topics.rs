@@ -104,6 +104,7 @@ impl<T: Key + Clone> Topics<T> {
         topic: &T,
     ) -> Result<bool> {
         check_listed::<M>(self.name);
+        // Both keys have the same length, so the second write cannot fail.
         self.by_topic().insert(cx, &((BY_TOPIC, topic.clone()), session))?;
         self.by_session().insert(cx, &((BY_SESSION, session), topic.clone()))
     }
@@ -174,6 +175,10 @@ impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
         } else {
             self.by_topic().check_entry(key, value)
         }
+    }
+
+    fn sessions_prefix(&self) -> Option<Vec<u8>> {
+        Some(Name(self.name).key(&BY_SESSION))
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {

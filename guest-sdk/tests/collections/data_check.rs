@@ -1,7 +1,5 @@
 //! The check of stored data, for each kind of collection.
 
-#![allow(clippy::unwrap_used, reason = "a failed test panics")]
-
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_guest::native::ExportedModule;
@@ -28,9 +26,8 @@ const OTHER_ITEM: Item<bool> = Item::new("item");
 const OTHER_MAP: Map<u32, bool> = Map::new("map");
 const OTHER_SET: Set<String> = Set::new("set");
 const OTHER_TEXT: Sequence = Sequence::new("text");
-const OTHER_TABLE: Table<u32, bool> = Table::new("table", &[]);
-const OTHER_INDEX: Table<u32, u64> = Table::new("table", &[&BY_TEXT]);
-const BY_TEXT: Index<String, u32, u64> = Index::new("table-by-value", |_| None);
+const OTHER_TABLE: Table<u32, bool> = Table::new("table", &[&BY_FLAG]);
+const BY_FLAG: Index<u64, u32, bool> = Index::new("table-by-value", |_| None);
 const OTHER_TOPICS: Topics<String> = Topics::new("topics");
 const OTHER_OWNED: SessionMap<u32, bool> = SessionMap::new("owned");
 const OTHER_USERS: Sessions = Sessions::new("users");
@@ -91,7 +88,6 @@ module!(ChangedMap, OTHER_MAP);
 module!(ChangedSet, OTHER_SET);
 module!(ChangedText, OTHER_TEXT);
 module!(ChangedTable, OTHER_TABLE);
-module!(ChangedIndex, OTHER_INDEX);
 module!(ChangedTopics, OTHER_TOPICS);
 module!(ChangedOwned, OTHER_OWNED);
 module!(ChangedUsers, OTHER_USERS);
@@ -120,7 +116,6 @@ fn changed_type_is_found_in_each_collection() {
         (upgrade_to::<ChangedSet>(), "set"),
         (upgrade_to::<ChangedText>(), "text"),
         (upgrade_to::<ChangedTable>(), "table"),
-        (upgrade_to::<ChangedIndex>(), "table-by-value"),
         (upgrade_to::<ChangedTopics>(), "topics"),
         (upgrade_to::<ChangedOwned>(), "owned"),
         (upgrade_to::<ChangedUsers>(), "users"),

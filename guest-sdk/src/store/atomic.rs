@@ -1,0 +1,148 @@
+//! Changes of several keys that happen completely or not at all.
+//!
+//! The host drops the writes of an operation only if the module returns the error. A module may also
+//! handle the error and go on, so a collection must not leave half a change behind.
+
+use std::cell::RefCell;
+
+use crate::context::Context;
+use crate::error::Result;
+use crate::host::{Entry, Host, KeyRange, Level, Order, Parts, SCAN_KEYS_MAX};
+use crate::module::Module;
+use crate::session::SessionId;
+use crate::store::{check_key, check_value};
+
+/// Checked writes that have not happened yet. `None` deletes the key.
+#[derive(Default)]
+pub(super) struct Writes(Vec<(Vec<u8>, Option<Vec<u8>>)>);
+
+impl Writes {
+    pub(super) fn put(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
+        check_key(&key)?;
+        check_value(&value)?;
+        self.0.push((key, Some(value)));
+        Ok(())
+    }
+
+    pub(super) fn delete(&mut self, key: Vec<u8>) -> Result<()> {
+        check_key(&key)?;
+        self.0.push((key, None));
+        Ok(())
+    }
+
+    pub(super) fn apply<M: Module>(self, cx: &mut Context<'_, M>) {
+        let host = cx.store_mut().host;
+        for (key, value) in self.0 {
+            match value {
+                Some(value) => host.put(&key, &value),
+                None => host.delete(&key),
+            }
+        }
+    }
+}
+
+/// Runs `change`, and undoes its writes and effects if it fails.
+///
+/// Each write costs an additional read. So this is only for a change that reads its own writes or calls
+/// the module. Others use [`Writes`].
+pub(super) fn atomically<M: Module, T>(
+    cx: &mut Context<'_, M>,
+    change: impl FnOnce(&mut Context<'_, M>) -> Result<T>,
+) -> Result<T> {
+    let (result, undo, effects) = record(cx, change);
+    if result.is_err() {
+        undo.apply(cx);
+    } else {
+        let host = cx.store_mut().host;
+        effects.iter().for_each(|effect| host.emit(effect));
+    }
+    result
+}
+
+/// Runs `change` only for its result, and undoes its writes and effects.
+pub(crate) fn without_changes<M: Module>(
+    cx: &mut Context<'_, M>,
+    change: impl FnOnce(&mut Context<'_, M>) -> Result<()>,
+) -> Result<()> {
+    let (result, undo, _) = record(cx, change);
+    undo.apply(cx);
+    result
+}
+
+/// Returns the result of `change`, the writes that undo it, and its effects, which are not emitted yet.
+fn record<M: Module, T>(
+    cx: &mut Context<'_, M>,
+    change: impl FnOnce(&mut Context<'_, M>) -> Result<T>,
+) -> (Result<T>, Writes, Vec<Vec<u8>>) {
+    let host = cx.host();
+    let journal = Journal { host, old: RefCell::default(), effects: RefCell::default() };
+    let result = cx.with_host(&journal, change);
+    let mut undo = journal.old.into_inner();
+    undo.0.reverse();
+    (result, undo, journal.effects.into_inner())
+}
+
+/// A host that remembers the old value of each write, and holds effects back.
+struct Journal<'a> {
+    host: &'a dyn Host,
+    old: RefCell<Writes>,
+    effects: RefCell<Vec<Vec<u8>>>,
+}
+
+impl Journal<'_> {
+    fn remember(&self, key: &[u8]) {
+        self.old.borrow_mut().0.push((key.to_vec(), self.host.get(key)));
+    }
+}
+
+impl Host for Journal<'_> {
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.host.get(key)
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) {
+        self.remember(key);
+        self.host.put(key, value);
+    }
+
+    fn delete(&self, key: &[u8]) {
+        self.remember(key);
+        self.host.delete(key);
+    }
+
+    fn delete_range(&self, range: KeyRange<'_>, limit: u32) -> u32 {
+        let (limit, mut deleted) = (limit.min(SCAN_KEYS_MAX), 0);
+        while deleted < limit {
+            let keys = self.scan(range, Order::Ascending, Parts::Keys, limit - deleted, 256 << 10);
+            if keys.is_empty() {
+                break;
+            }
+            keys.iter().for_each(|(key, _)| self.delete(key));
+            deleted += keys.len() as u32;
+        }
+        deleted
+    }
+
+    fn scan(
+        &self,
+        range: KeyRange<'_>,
+        order: Order,
+        parts: Parts,
+        limit: u32,
+        max_bytes: usize,
+    ) -> Vec<Entry> {
+        self.host.scan(range, order, parts, limit, max_bytes)
+    }
+
+    fn session_client(&self, session: SessionId) -> Option<String> {
+        self.host.session_client(session)
+    }
+
+    fn emit(&self, effect: &[u8]) {
+        self.effects.borrow_mut().push(effect.to_vec());
+    }
+
+    fn log(&self, level: Level, text: &str) {
+        self.host.log(level, text);
+    }
+}

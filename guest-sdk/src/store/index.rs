@@ -1,0 +1,240 @@
+//! Indexes of a table. An index is a set whose keys consist of a field and the key of a row.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::RangeBounds;
+
+use crate::codec::{Codec, Malformed};
+use crate::context::{Context, ReadContext};
+use crate::error::{Error, Result};
+use crate::host::{Order, Parts};
+use crate::module::Module;
+use crate::store::range::{Bounds, Cursor, past};
+use crate::store::{Key, Name, Page, Set, SetRange, Store, sealed};
+
+/// Finds the entries of a [`Table`](crate::Table) by a field of their values.
+///
+/// `I` is the type of the field. `K` and `V` are the types of the table.
+pub struct Index<I, K, V> {
+    name: &'static str,
+    is_unique: bool,
+    field: fn(&V) -> Option<I>,
+    entries: Set<(I, K)>,
+}
+
+/// An [`Index`] with any type of field.
+pub trait TableIndex<K, V>: sealed::Sealed {
+    #[doc(hidden)]
+    fn name(&self) -> &'static str;
+
+    /// Returns the entry for the row with this encoded key, if the row belongs in the index.
+    #[doc(hidden)]
+    fn entry(&self, key: &[u8], value: &V) -> Option<IndexEntry>;
+
+    /// Returns the encoded key of the row in a stored entry.
+    #[doc(hidden)]
+    fn row_key<'k>(&self, stored: &'k [u8]) -> Option<&'k [u8]>;
+
+    /// As [`Collection::check_entry`](crate::Collection::check_entry).
+    #[doc(hidden)]
+    fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>>;
+}
+
+/// The entry of an index for one row.
+#[derive(Debug, PartialEq, Eq)]
+pub struct IndexEntry {
+    pub(super) index: &'static str,
+    pub(super) stored: Vec<u8>,
+    /// Length of `stored` without the key of the row. `None` if the index is not unique.
+    unique_bytes: Option<usize>,
+}
+
+impl IndexEntry {
+    /// Fails if the index is unique, and another row has the same field.
+    pub(super) fn check_unique(&self, store: Store<'_>) -> Result<()> {
+        let Some(field) = self.unique_bytes.map(|bytes| &self.stored[..bytes]) else {
+            return Ok(());
+        };
+        let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, 0)?;
+        if found.iter().all(|(stored, _)| *stored == self.stored) {
+            return Ok(());
+        }
+        let message = format!("another entry has the same field in {}", self.index);
+        Err(Error::reserved(Error::NOT_UNIQUE, message))
+    }
+
+    pub(super) fn is_stored(&self, store: Store<'_>) -> bool {
+        matches!(store.get(&self.stored), Ok(Some(_)))
+    }
+
+    /// Adds the entry if the index lacks it. `key` is the encoded key of the row.
+    pub(super) fn fill<M: Module>(&self, cx: &mut Context<'_, M>, key: &[u8]) -> Result<()> {
+        let mut filled = self.check_unique(cx.store());
+        if filled.is_ok() && !self.is_stored(cx.store()) {
+            filled = cx.store_mut().put(&self.stored, b"");
+        }
+        filled.map_err(|error| {
+            let cause = match error.code() {
+                Error::NOT_UNIQUE => "two rows have the same field",
+                _ => "the field of a row is too long",
+            };
+            // Operators see only the first 200 characters, so the key comes last.
+            let (index, key) = (self.index, key.escape_ascii());
+            let message = format!(
+                "cannot fill the index {index}: {cause}. Change the index, or first the row {key}"
+            );
+            Error::reserved(error.code(), message)
+        })
+    }
+}
+
+impl<I, K, V> Index<I, K, V> {
+    /// Creates an index. `field` returns the field of a value, or `None` if the entry should not be in
+    /// the index.
+    ///
+    /// # Panics
+    /// As [`Table::new`](crate::Table::new).
+    pub const fn new(name: &'static str, field: fn(&V) -> Option<I>) -> Self {
+        Self { name, is_unique: false, field, entries: Set::new(name) }
+    }
+
+    /// Creates an index in which a field belongs to one entry at most.
+    ///
+    /// # Panics
+    /// As [`Table::new`](crate::Table::new).
+    pub const fn unique(name: &'static str, field: fn(&V) -> Option<I>) -> Self {
+        Self { name, is_unique: true, field, entries: Set::new(name) }
+    }
+}
+
+impl<I: Key, K: Key, V> Index<I, K, V> {
+    /// Returns the keys of the entries with this field, in order.
+    /// [`Table::rows_by`](crate::Table::rows_by) also returns their values.
+    pub fn keys<'a>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        field: &I,
+    ) -> impl Iterator<Item = Result<K>> + use<'a, I, K, V> {
+        self.entries.prefix(cx, field).map(|entry| entry.map(|(_, key)| key))
+    }
+
+    /// Returns the key of the first entry with this field, if there is one.
+    ///
+    /// # Errors
+    /// [`Error::KEY_TOO_LONG`], [`Error::MALFORMED_STATE`].
+    pub fn find(&self, cx: &ReadContext<'_>, field: &I) -> Result<Option<K>> {
+        self.keys(cx, field).next().transpose()
+    }
+
+    /// Returns the fields in `bounds`, each with the key of its entry, in order. Reads no values.
+    pub fn range<'a>(
+        &self,
+        cx: &'a ReadContext<'_>,
+        bounds: impl RangeBounds<I>,
+    ) -> SetRange<'a, (I, K)> {
+        let name = Name(self.name);
+        SetRange::new(cx.store(), name, Bounds::of_prefixes(name, &bounds))
+    }
+}
+
+impl<I, K, V> sealed::Sealed for Index<I, K, V> {}
+
+impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn entry(&self, key: &[u8], value: &V) -> Option<IndexEntry> {
+        let mut stored = Name(self.name).key(&(self.field)(value)?);
+        let unique_bytes = self.is_unique.then_some(stored.len());
+        stored.extend_from_slice(key);
+        Some(IndexEntry { index: self.name, stored, unique_bytes })
+    }
+
+    fn row_key<'k>(&self, stored: &'k [u8]) -> Option<&'k [u8]> {
+        row_key::<I>(Name(self.name), stored)
+    }
+
+    fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
+        self.entries.check_entry(key, value)
+    }
+}
+
+fn row_key<I: Key>(index: Name, stored: &[u8]) -> Option<&[u8]> {
+    let mut rest = index.strip(stored)?;
+    I::decode(&mut rest)?;
+    Some(rest)
+}
+
+impl<I, K, V> fmt::Debug for Index<I, K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Index").field(&self.name).finish()
+    }
+}
+
+/// Iterator over entries of a [`Table`](crate::Table), in the order of an [`Index`].
+///
+/// It has the costs and errors of a [`Range`](crate::Range).
+pub struct Rows<'a, K, V, C> {
+    cursor: Cursor<'a>,
+    reader: RowReader<'a>,
+    types: PhantomData<(K, V, C)>,
+}
+
+/// Reads the rows for the entries of an index.
+struct RowReader<'a> {
+    store: Store<'a>,
+    table: Name,
+    index: Name,
+    row_key: fn(Name, &[u8]) -> Option<&[u8]>,
+}
+
+impl RowReader<'_> {
+    /// Returns the row, and its size in bytes.
+    fn read<K: Key, V, C: Codec<V>>(&self, entry: &[u8]) -> Result<((K, V), usize)> {
+        let stale = || Error::malformed_state(self.index.0, &Malformed::new("an entry has no row"));
+        let key = (self.row_key)(self.index, entry).ok_or_else(stale)?;
+        let stored = [&self.table.prefix(), key].concat();
+        let value = self.store.get(&stored)?.ok_or_else(stale)?;
+        let row = (self.table.decode_key(&stored)?, self.table.decode_value::<V, C>(&value)?);
+        Ok((row, value.len()))
+    }
+}
+
+impl<'a, K: Key, V, C: Codec<V>> Rows<'a, K, V, C> {
+    pub(super) fn new<I: Key>(store: Store<'a>, table: Name, index: Name, bounds: Bounds) -> Self {
+        let reader = RowReader { store, table, index, row_key: row_key::<I> };
+        Self { cursor: Cursor::new(store, bounds, Parts::Keys), reader, types: PhantomData }
+    }
+
+    /// Reverses the order: the largest field comes first. Call this before reading any entry.
+    #[must_use]
+    pub fn descending(mut self) -> Self {
+        self.cursor.order = Order::Descending;
+        self
+    }
+
+    /// Returns the next entries as a [`Page`].
+    ///
+    /// # Errors
+    /// As [`Range::page`](crate::Range::page).
+    pub fn page(self, after: Option<&str>, limit: u32) -> Result<Page<(K, V)>> {
+        let Self { cursor, reader, .. } = self;
+        Page::read(cursor, reader.index, after, limit, |entry, _| reader.read::<K, V, C>(entry))
+    }
+}
+
+impl<K: Key, V, C: Codec<V>> Iterator for Rows<'_, K, V, C> {
+    type Item = Result<(K, V)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let entry = self.cursor.next().transpose()?;
+        Some(entry.and_then(|(entry, _)| self.reader.read::<K, V, C>(&entry)).map(|(row, _)| row))
+    }
+}
+
+impl<K, V, C> fmt::Debug for Rows<'_, K, V, C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rows").field("by", &self.reader.index.0).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,78 @@
+//! Pages of a range, for lists that are too long for one answer.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::Malformed;
+use crate::error::{Error, Result};
+use crate::host::{KEY_BYTES_MAX, SCAN_KEYS_MAX};
+use crate::store::Name;
+use crate::store::range::Cursor;
+
+/// A page ends after the entry that reaches this number of bytes, so that it fits into an answer.
+const PAGE_BYTES: usize = 256 << 10;
+
+/// A part of a list.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Page<T> {
+    /// The items of this page.
+    pub items: Vec<T>,
+    /// The cursor with which to ask for the next page. The last page has none.
+    pub next: Option<String>,
+}
+
+impl<T> Page<T> {
+    /// Converts the items, and keeps the cursor.
+    pub fn map<U>(self, convert: impl FnMut(T) -> U) -> Page<U> {
+        Page { items: self.items.into_iter().map(convert).collect(), next: self.next }
+    }
+
+    /// Reads a page of the collection `name`. `decode` returns the item for a stored key and value, and
+    /// its size in bytes.
+    pub(super) fn read(
+        mut entries: Cursor<'_>,
+        name: Name,
+        after: Option<&str>,
+        limit: u32,
+        decode: impl Fn(&[u8], &[u8]) -> Result<(T, usize)>,
+    ) -> Result<Self> {
+        if let Some(after) = after.filter(|after| !after.is_empty()) {
+            let last = stored_key(name, after).ok_or_else(|| {
+                Error::malformed_payload("cursor", &Malformed::new("expected `next` of a page"))
+            })?;
+            entries.continue_after(last);
+        }
+        let limit = limit.clamp(1, SCAN_KEYS_MAX) as usize;
+        let (mut items, mut bytes, mut last) = (Vec::new(), 0, Vec::new());
+        while let Some((key, value)) = entries.next()? {
+            if items.len() == limit || bytes >= PAGE_BYTES {
+                return Ok(Self { items, next: name.strip(&last).map(hex) });
+            }
+            let (item, size) = decode(&key, &value)?;
+            items.push(item);
+            bytes += key.len() + size;
+            last = key;
+        }
+        Ok(Self { items, next: None })
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}
+
+/// Returns the stored key for a cursor, which is an encoded key in hexadecimal.
+fn stored_key(name: Name, cursor: &str) -> Option<Vec<u8>> {
+    let mut stored = name.prefix();
+    let (pairs, []) = cursor.as_bytes().as_chunks::<2>() else { return None };
+    if stored.len() + pairs.len() > KEY_BYTES_MAX {
+        return None;
+    }
+    for pair in pairs {
+        let [high, low] = pair.map(|digit| char::from(digit).to_digit(16));
+        stored.push((high? << 4 | low?) as u8);
+    }
+    Some(stored)
+}

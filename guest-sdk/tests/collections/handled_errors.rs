@@ -1,0 +1,171 @@
+//! A call of a collection that fails changes nothing, even if the module handles the error.
+
+use std::time::Duration;
+
+use quorate_guest::prelude::*;
+use quorate_sim::Sim;
+
+type Row = (String, String, Text);
+
+const ITEM: Item<Text> = Item::new("item");
+const MAP: Map<String, Text> = Map::new("map");
+const RENAMED: Map<String, Text> = Map::new("map-with-a-longer-name");
+const SET: Set<String> = Set::new("set");
+const NUMBERS: Sequence = Sequence::new("numbers");
+const TABLE: Table<String, Row> = Table::new("the-table", &[&FIRST, &SECOND]);
+const FIRST: Index<String, String, Row> = Index::new("1", |row| Some(row.0.clone()));
+const SECOND: Index<String, String, Row> = Index::unique("2", |row| Some(row.1.clone()));
+const LOCKS: SessionMap<String, Text> = SessionMap::new("locks");
+const TOPICS: Topics<String> = Topics::new("topics");
+const JOBS: Jobs<Text> = Jobs::new("jobs");
+
+/// A text that cannot be encoded if it is "bad".
+#[derive(Deserialize, JsonSchema)]
+struct Text(String);
+
+impl Serialize for Text {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.0 == "bad" {
+            return Err(serde::ser::Error::custom("a bad text"));
+        }
+        serializer.serialize_str(&self.0)
+    }
+}
+
+/// A job with the payload "unsendable" can be stored, but its request cannot be encoded.
+impl From<Job<Text>> for Text {
+    fn from(job: Job<Text>) -> Self {
+        Self(job.payload.0.replace("unsendable", "bad"))
+    }
+}
+
+fn text(text: &str) -> Text {
+    Text(text.to_owned())
+}
+
+fn long(bytes: usize) -> String {
+    "x".repeat(bytes)
+}
+
+fn huge() -> Text {
+    Text(long(1 << 20))
+}
+
+fn row(cx: &mut Context<Tested>, key: &str, first: &str, second: &str, rest: Text) -> Result<()> {
+    TABLE.insert(cx, &key.to_owned(), &(first.to_owned(), second.to_owned(), rest))
+}
+
+fn lock(cx: &mut Context<Tested>, key: &str, value: &Text) -> Result<()> {
+    LOCKS.insert(cx, cx.require_session()?, &key.to_owned(), value).map(drop)
+}
+
+fn submit(cx: &mut Context<Tested>, capability: &str, payload: Text) -> Result<()> {
+    JOBS.submit(cx, Job { attempts_left: 1, ..Job::new(capability, payload) }).map(drop)
+}
+
+/// A call, and the code with which it fails.
+type Case = (u32, fn(&mut Context<Tested>) -> Result<()>);
+
+const CASES: &[Case] = &[
+    (Error::VALUE_TOO_LARGE, |cx| ITEM.set(cx, &huge())),
+    (Error::NOT_ENCODABLE, |cx| ITEM.migrate::<_, Text, Json>(cx, |_| Ok(text("bad")))),
+    (Error::KEY_TOO_LONG, |cx| MAP.insert(cx, &long(1024), &text(""))),
+    (Error::VALUE_TOO_LARGE, |cx| MAP.insert(cx, "a", &huge())),
+    (Error::KEY_TOO_LONG, |cx| RENAMED.move_from(cx, &MAP, 9).map(drop)),
+    (Error::VALUE_TOO_LARGE, |cx| {
+        let convert = |key: &String, _: Text| Ok(if key == "a" { text("new") } else { huge() });
+        MAP.migrate_values::<_, _, Json>(cx, &[], 9, convert).map(drop)
+    }),
+    (Error::NO_MIGRATION, |cx| MAP.migrate(cx, |_: Text| text("new"))),
+    (Error::KEY_TOO_LONG, |cx| SET.insert(cx, &long(1024)).map(drop)),
+    (Error::SEQUENCE_EXHAUSTED, |cx| NUMBERS.next(cx).map(drop)),
+    (Error::VALUE_TOO_LARGE, |cx| row(cx, "new", "c", "c", huge())),
+    (Error::VALUE_TOO_LARGE, |cx| row(cx, "a", "c", "c", huge())),
+    (Error::NOT_ENCODABLE, |cx| row(cx, "a", "c", "c", text("bad"))),
+    (Error::KEY_TOO_LONG, |cx| row(cx, "a", "c", &long(1019), text(""))),
+    (Error::KEY_TOO_LONG, |cx| row(cx, &long(1015), "c", "c", text(""))),
+    (Error::NOT_UNIQUE, |cx| row(cx, "a", "c", "b", text(""))),
+    (Error::VALUE_TOO_LARGE, |cx| lock(cx, "a", &huge())),
+    (Error::NOT_ENCODABLE, |cx| lock(cx, "a", &text("bad"))),
+    // Only the key with the session is too long.
+    (Error::KEY_TOO_LONG, |cx| lock(cx, &long(1010), &text(""))),
+    (Error::KEY_TOO_LONG, |cx| TOPICS.subscribe(cx, cx.require_session()?, &long(1010)).map(drop)),
+    (Error::NOT_ENCODABLE, |cx| TOPICS.publish(cx, &"a".to_owned(), &text("bad"))),
+    (Error::INVALID_CAPABILITY, |cx| submit(cx, "none", text(""))),
+    (Error::VALUE_TOO_LARGE, |cx| submit(cx, "nobody=1", Text(long(128 << 10)))),
+    (Error::VALUE_TOO_LARGE, |cx| submit(cx, "free=1", Text(long(128 << 10)))),
+    (Error::NOT_ENCODABLE, |cx| submit(cx, "nobody=1", text("bad"))),
+    (Error::NOT_ENCODABLE, |cx| submit(cx, "free=1", text("unsendable"))),
+    // The worker would get the unsendable job next.
+    (Error::NOT_ENCODABLE, |cx| JOBS.finish(cx, 1).map(drop)),
+    (Error::NOT_ENCODABLE, |cx| JOBS.fail(cx, 1, "")),
+    (Error::NOT_ENCODABLE, |cx| JOBS.cancel(cx, 1).map(drop)),
+    (Error::NOT_ASSIGNED, |cx| JOBS.renew(cx, 2)),
+];
+
+struct Tested;
+
+#[module(
+    name = "tested",
+    collections(ITEM, MAP, RENAMED, SET, NUMBERS, TABLE, LOCKS, TOPICS, JOBS),
+    request = Text
+)]
+impl Tested {
+    #[command]
+    fn fill(cx: &mut Context<Self>) -> Result<()> {
+        ITEM.set(cx, &text(""))?;
+        MAP.insert(cx, "a", &text(""))?;
+        MAP.insert(cx, &long(1010), &text(""))?;
+        NUMBERS.continue_after(cx, u64::MAX)?;
+        row(cx, "a", "a", "a", text(""))?;
+        row(cx, "b", "b", "b", text(""))?;
+        TOPICS.subscribe(cx, cx.require_session()?, &"a".to_owned())?;
+        submit(cx, "busy=1", text(""))?;
+        submit(cx, "busy=1", text("unsendable"))
+    }
+
+    /// Handles the error of a case, and returns its code.
+    #[command]
+    fn try_case(cx: &mut Context<Self>, number: usize) -> Result<Option<u32>> {
+        Ok(CASES[number].1(cx).err().map(|error| error.code()))
+    }
+
+    #[command]
+    fn take(cx: &mut Context<Self>) -> Result<bool> {
+        LOCKS.insert(cx, cx.require_session()?, &"a".to_owned(), &text(""))
+    }
+
+    /// Writes what a failed insert left behind in release 386b63d.
+    #[command]
+    fn claim_without_entry(cx: &mut Context<Self>) -> Result<()> {
+        let by_session: Set<(bool, SessionId, String)> = Set::new("locks");
+        by_session.insert(cx, &(true, cx.require_session()?, "a".to_owned())).map(drop)
+    }
+}
+
+#[test]
+fn failed_call_leaves_no_write_request_or_timer() {
+    let mut sim = Sim::native::<Tested>();
+    let (busy, free) = (sim.session(&[("busy", "1")]), sim.session(&[("free", "1")]));
+    sim.by(busy).fill().unwrap();
+    let before = sim.state();
+    for (number, (code, _)) in CASES.iter().enumerate() {
+        assert_eq!(sim.by(busy).try_case(number), Ok(Some(*code)), "case {number}");
+        assert!(sim.state() == before, "case {number} has written");
+        let requests = [busy, free].map(|worker| sim.requests_bytes(worker).len());
+        assert_eq!(requests, [1, 0], "case {number}");
+    }
+    // The lease of the first job still ends, and then fails at the second one.
+    sim.advance(Duration::from_secs(60));
+    assert_eq!(sim.failed_hooks().len(), 1);
+}
+
+#[test]
+fn leftover_of_a_released_sdk_does_not_free_the_lock_of_another_session() {
+    let mut sim = Sim::native::<Tested>();
+    let [ann, bob, cid] = [(); 3].map(|()| sim.session(&[]));
+    sim.by(ann).claim_without_entry().unwrap();
+    assert_eq!(sim.by(bob).take(), Ok(true));
+    sim.expire(ann);
+    assert_eq!(sim.by(cid).take(), Ok(false));
+}

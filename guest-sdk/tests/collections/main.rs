@@ -1,0 +1,9 @@
+//! Collections after errors, upgrades and rollbacks, in modules that run in the simulator.
+
+#![allow(clippy::unwrap_used, reason = "a failed test panics")]
+
+mod conversions;
+mod data_check;
+mod handled_errors;
+mod tables;
+mod workers;

@@ -1,0 +1,327 @@
+//! Indexes of tables: reading, paging, and their content after upgrades and rollbacks.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use quorate_guest::native::ExportedModule;
+use quorate_guest::prelude::*;
+use quorate_sim::Sim;
+
+#[derive(Serialize, Deserialize)]
+struct User {
+    name: String,
+    age: u8,
+}
+
+const BY_NAME: Index<String, u32, User> = Index::new("by-name", |user| Some(user.name.clone()));
+const BY_AGE: Index<u8, u32, User> = Index::new("by-age", |user| Some(user.age));
+const BY_BOTH: Index<(String, u8), u32, User> =
+    Index::new("by-both", |user| Some((user.name.clone(), user.age)));
+// The same name with another function, type or uniqueness.
+const BY_CAPITALS: Index<String, u32, User> =
+    Index::new("by-name", |user| (user.age > 0).then(|| user.name.to_uppercase()));
+const BY_LENGTH: Index<u64, u32, User> = Index::new("by-name", |user| Some(user.name.len() as u64));
+const BY_UNIQUE_NAME: Index<String, u32, User> =
+    Index::unique("by-name", |user| Some(user.name.clone()));
+const BY_NOTE: Index<u8, u32, User> = Index::new("notes", |user| Some(user.age));
+const NOTES: Set<u32> = Set::new("notes");
+
+/// Adds users with the ids from the first number on, or removes those without a name.
+type Users = (u32, Vec<(String, u8)>);
+
+macro_rules! version {
+    ($name:ident, [$($index:ident),*]) => {
+        struct $name;
+
+        impl $name {
+            const USERS: Table<u32, User> = Table::new("users", &[$(&$index),*]);
+        }
+
+        impl Module for $name {
+            const STATE_VERSION: u32 = 1;
+            const COLLECTIONS: Collections<Self> = &[&NOTES, &Self::USERS];
+            type Codec = Json;
+            type Command = Users;
+            type Response = ();
+            type Query = ();
+            type Answer = ();
+            type Request = ();
+
+            fn command(cx: &mut Context<Self>, (first, users): Users) -> Result<()> {
+                for (id, (name, age)) in (first..).zip(users) {
+                    if name.is_empty() {
+                        Self::USERS.remove(cx, &id)?;
+                    } else {
+                        Self::USERS.insert(cx, &id, &User { name, age })?;
+                    }
+                }
+                Ok(())
+            }
+
+            fn query(_: &ReadContext, (): ()) -> Result<()> {
+                Ok(())
+            }
+        }
+
+        export_module!($name, name: "users");
+    };
+}
+
+version!(Plain, []);
+version!(Indexed, [BY_NAME, BY_AGE]);
+version!(Capitals, [BY_CAPITALS, BY_AGE]);
+version!(Lengths, [BY_LENGTH, BY_AGE]);
+version!(Unique, [BY_UNIQUE_NAME, BY_AGE]);
+version!(NameOfSet, [BY_NOTE]);
+
+/// More rows than one step can compare.
+const MANY: u32 = 1500;
+
+fn many_users() -> Users {
+    (0, (0..MANY).map(|id| (format!("user {id}"), id as u8)).collect())
+}
+
+fn users(first: u32, names: &[&str]) -> Users {
+    (first, names.iter().map(|name| ((*name).to_owned(), 30)).collect())
+}
+
+fn write<M: Module<Codec = Json, Command = Users>>(sim: &mut Sim<M>, users: &Users) {
+    let session = sim.session(&[]);
+    sim.call_bytes(session, &serde_json::to_vec(users).unwrap()).unwrap();
+}
+
+/// Returns a cluster in which `M` has written all rows itself.
+fn written_by<M>(writes: &[Users]) -> Sim<M>
+where
+    M: ExportedModule + Module<Codec = Json, Command = Users>,
+{
+    let mut sim = Sim::native::<M>();
+    writes.iter().for_each(|users| write(&mut sim, users));
+    sim
+}
+
+/// Returns why the upgrade to `N` is refused, and checks that it changes nothing.
+fn refusal<M, N: ExportedModule>(sim: Sim<M>) -> String {
+    let before = sim.state();
+    let failed = sim.upgrade_to::<N>(b"").unwrap_err();
+    assert_eq!(failed.sim.state(), before);
+    failed.why.to_string()
+}
+
+#[test]
+fn new_index_is_filled() {
+    for writes in [[users(0, &["ann", "bob", "ann"])], [many_users()]] {
+        let sim = written_by::<Plain>(&writes).upgrade_to::<Indexed>(b"").unwrap();
+        assert_eq!(sim.state(), written_by::<Indexed>(&writes).state());
+    }
+}
+
+#[test]
+fn index_follows_a_changed_function_or_type() {
+    let writes = [many_users()];
+    let sim = written_by::<Indexed>(&writes).upgrade_to::<Capitals>(b"").unwrap();
+    assert_eq!(sim.state(), written_by::<Capitals>(&writes).state());
+    let sim = sim.upgrade_to::<Lengths>(b"").unwrap();
+    assert_eq!(sim.state(), written_by::<Lengths>(&writes).state());
+}
+
+#[test]
+fn index_has_the_writes_of_a_version_without_it() {
+    // Two users swap their names, one leaves, and a new one takes that name.
+    let writes = [users(0, &["ann", "bob", "cid"]), users(0, &["bob", "ann", "", "cid"])];
+    let mut sim = written_by::<Unique>(&writes[..1]).upgrade_to::<Plain>(b"").unwrap();
+    write(&mut sim, &writes[1]);
+    let sim = sim.upgrade_to::<Unique>(b"").unwrap();
+    assert_eq!(sim.state(), written_by::<Unique>(&writes[1..]).state());
+}
+
+#[test]
+fn rows_that_do_not_fit_into_an_index_refuse_the_upgrade() {
+    let twins = [many_users(), users(MANY, &["user 1499"])];
+    let expected = "cannot fill the index by-name: two rows have the same field";
+    for why in [
+        refusal::<_, Unique>(written_by::<Plain>(&twins)),
+        refusal::<_, Unique>(written_by::<Indexed>(&twins)),
+    ] {
+        assert!(why.contains(expected), "{why}");
+    }
+    let why = refusal::<_, Indexed>(written_by::<Plain>(&[users(0, &[&"n".repeat(1024)])]));
+    assert!(why.contains("by-name: the field of a row is too long"), "{why}");
+}
+
+#[test]
+fn index_with_the_name_of_another_collection_refuses_the_upgrade() {
+    let why = refusal::<_, NameOfSet>(Sim::native::<Plain>());
+    assert!(why.contains("the index notes has the name of another collection"), "{why}");
+}
+
+/// The store of a node that cannot prepare data.
+struct OldNode(BTreeMap<Vec<u8>, Vec<u8>>);
+
+mod old_node {
+    use quorate_guest::native::{Entry, Host, KeyRange, Parts};
+    use quorate_guest::{Level, Order};
+
+    impl Host for super::OldNode {
+        fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+            self.0.get(key).cloned()
+        }
+
+        fn scan(&self, range: KeyRange<'_>, _: Order, _: Parts, _: u32, _: usize) -> Vec<Entry> {
+            let entries = self.0.range(range.start.to_vec()..);
+            entries.map(|(key, value)| (key.clone(), value.clone())).collect()
+        }
+
+        fn put(&self, _: &[u8], _: &[u8]) {
+            unreachable!("the check only reads");
+        }
+
+        fn delete(&self, _: &[u8]) {
+            unreachable!("the check only reads");
+        }
+
+        fn delete_range(&self, _: KeyRange<'_>, _: u32) -> u32 {
+            unreachable!("the check only reads");
+        }
+
+        fn emit(&self, _: &[u8]) {
+            unreachable!("the check only reads");
+        }
+
+        fn log(&self, _: Level, _: &str) {}
+    }
+}
+
+#[test]
+fn check_of_the_data_finds_an_index_that_was_not_prepared() {
+    use quorate_guest::native::{Export, call};
+
+    let writes = [users(0, &["ann"])];
+    let mut without_row = written_by::<Indexed>(&writes).state();
+    without_row.pop_last();
+    let unfilled = written_by::<Plain>(&writes).state();
+    for data in [unfilled, written_by::<Capitals>(&writes).state(), without_row] {
+        let input = [&[0; 53][..], &[10], &[0; 8]].concat();
+        let outcome = call::<Indexed>(&OldNode(data), Export::CheckData, &input).unwrap();
+        let text = String::from_utf8_lossy(&outcome);
+        assert!(text.contains("does not match its table"), "{text}");
+    }
+}
+
+const USERS: Table<u32, User> = Table::new("users", &[&BY_NAME, &BY_AGE, &BY_BOTH]);
+
+struct Lists;
+
+#[module(name = "lists", collections(USERS))]
+impl Lists {
+    #[command]
+    fn set(cx: &mut Context<Self>, id: u32, name: String, age: u8) -> Result<()> {
+        USERS.insert(cx, &id, &User { name, age })
+    }
+
+    #[command]
+    fn remove(cx: &mut Context<Self>, id: u32) -> Result<()> {
+        USERS.remove(cx, &id)
+    }
+
+    #[query]
+    fn aged(
+        cx: &ReadContext,
+        bounds: (Bound<u8>, Bound<u8>),
+        down: bool,
+        after: Option<String>,
+    ) -> Result<Page<u32>> {
+        let rows = USERS.range_by(cx, &BY_AGE, bounds);
+        let rows = if down { rows.descending() } else { rows };
+        Ok(rows.page(after.as_deref(), 2)?.map(|(id, _)| id))
+    }
+
+    /// Returns the ages with this name in order of ids and in order of ages, and the first id.
+    #[query]
+    fn named(cx: &ReadContext, name: String) -> Result<(Vec<u8>, Vec<u8>, Option<u32>)> {
+        let age = |row: Result<(u32, User)>| Ok(row?.1.age);
+        let by_id = USERS.rows_by(cx, &BY_NAME, name.as_str()).map(age).collect::<Result<_>>()?;
+        let by_age = USERS.prefix_by(cx, &BY_BOTH, &name).map(age).collect::<Result<_>>()?;
+        Ok((by_id, by_age, USERS.find_by(cx, &BY_NAME, &name)?.map(|(id, _)| id)))
+    }
+
+    #[query]
+    fn ages(cx: &ReadContext, from: u8, after: Option<String>) -> Result<Page<(u8, u32)>> {
+        BY_AGE.range(cx, from..).page(after.as_deref(), 0)
+    }
+
+    #[query]
+    fn all(cx: &ReadContext, after: Option<String>) -> Result<Page<u32>> {
+        Ok(USERS.iter(cx).page(after.as_deref(), u32::MAX)?.map(|(id, _)| id))
+    }
+}
+
+const AGES: [u8; 8] = [30, 255, 20, 30, 0, 30, 40, 255];
+
+fn lists() -> Sim<Lists> {
+    let mut sim = Sim::native::<Lists>();
+    for (id, age) in (0..).zip(AGES) {
+        sim.set(id, if id < 3 { "ann" } else { "anna" }, age).unwrap();
+    }
+    sim
+}
+
+#[test]
+fn index_returns_rows() {
+    let mut sim = lists();
+    assert_eq!(sim.named("ann"), Ok((vec![30, 255, 20], vec![20, 30, 255], Some(0))));
+    assert_eq!(sim.named("an"), Ok((vec![], vec![], None)));
+    let first = sim.ages(40, None).unwrap();
+    assert_eq!(first.items, [(40, 6)]);
+    assert_eq!(sim.ages(40, first.next).unwrap().items, [(255, 1)]);
+}
+
+#[test]
+fn pages_have_each_row_of_a_range_once() {
+    let mut sim = lists();
+    let limits =
+        [0, 30, 255].into_iter().flat_map(|age| [Bound::Included(age), Bound::Excluded(age)]);
+    let limits: Vec<_> = limits.chain([Bound::Unbounded]).collect();
+    for bounds in limits.iter().flat_map(|start| limits.iter().map(|end| (*start, *end))) {
+        let is_inside = |id: &u32| std::ops::RangeBounds::contains(&bounds, &AGES[*id as usize]);
+        let mut expected: Vec<u32> = (0..8).filter(is_inside).collect();
+        expected.sort_by_key(|id| AGES[*id as usize]);
+        for down in [false, true] {
+            let mut pages = vec![sim.aged(bounds, down, None).unwrap()];
+            while let Some(next) = pages.last().unwrap().next.clone() {
+                pages.push(sim.aged(bounds, down, Some(next)).unwrap());
+            }
+            assert_eq!(pages.len(), expected.len().div_ceil(2).max(1), "{bounds:?}");
+            let ids: Vec<u32> = pages.into_iter().flat_map(|page| page.items).collect();
+            assert_eq!(ids, expected, "{bounds:?}");
+            expected.reverse();
+        }
+    }
+}
+
+#[test]
+fn cursor_outlives_its_row_and_stays_in_the_range() {
+    let mut sim = lists();
+    let thirty = (Bound::Included(30), Bound::Included(30));
+    let first = sim.aged(thirty, false, None).unwrap();
+    sim.remove(3).unwrap();
+    assert_eq!(sim.aged(thirty, false, first.next).unwrap().items, [5]);
+    assert_eq!(sim.aged(thirty, false, Some("00".into())).unwrap().items, [0, 5]);
+    assert_eq!(sim.aged(thirty, true, Some("ffff".into())).unwrap().items, [5, 0]);
+    for bad in ["0", "zz", "ü", &"00".repeat(1024)] {
+        let failure = sim.aged(thirty, false, Some(bad.into())).unwrap_err();
+        assert_eq!(failure.code(), Some(Error::MALFORMED_PAYLOAD), "{bad}");
+    }
+}
+
+#[test]
+fn page_of_large_rows_ends_early() {
+    let mut sim = Sim::native::<Lists>();
+    for id in 0..300 {
+        sim.set(id, "n".repeat(990), 1).unwrap();
+    }
+    let first = sim.all(None).unwrap();
+    let second = sim.all(first.next).unwrap();
+    assert!(!second.items.is_empty() && second.next.is_none());
+    assert!(first.items.into_iter().chain(second.items).eq(0..300));
+}
