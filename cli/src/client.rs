@@ -1,5 +1,8 @@
 //! Connections to a running cluster: the admin API, and sessions.
 
+pub(crate) mod admin_api;
+pub(crate) mod any_node;
+pub(crate) mod call;
 pub(crate) mod credentials;
 pub(crate) mod http;
 pub(crate) mod identity;
@@ -7,3 +10,29 @@ pub(crate) mod leader;
 pub(crate) mod session;
 pub(crate) mod survey;
 pub(crate) mod topology;
+
+use crate::error::{CliError, Result};
+use crate::options::GlobalArgs;
+use crate::terminal::output::log_to_stderr;
+
+/// Runs a command that talks to a cluster.
+pub(crate) fn online(command: impl Future<Output = Result>, options: &GlobalArgs) -> Result {
+    log_to_stderr(options);
+    block_on(command, options)
+}
+
+/// Runs a future that talks to a cluster, with the identity of the user.
+pub(crate) fn block_on<T>(
+    future: impl Future<Output = Result<T>>,
+    options: &GlobalArgs,
+) -> Result<T> {
+    identity::load(options)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| CliError::host(format!("cannot start: {error}")))?;
+    let result = runtime.block_on(future);
+    // Do not wait for connections that are still closing.
+    runtime.shutdown_background();
+    result
+}

@@ -1,4 +1,4 @@
-//! The commands. Most have a file of their own.
+//! The commands, each with its arguments and its help. `quorate module build` is in `module/build.rs`.
 
 pub(crate) mod call;
 pub(crate) mod cluster;
@@ -15,9 +15,11 @@ pub(crate) mod limits;
 pub(crate) mod man_pages;
 pub(crate) mod module;
 pub(crate) mod new;
+pub(crate) mod query;
 pub(crate) mod repair;
 pub(crate) mod serve;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod stream;
+pub(crate) mod version;
 pub(crate) mod work;

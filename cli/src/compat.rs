@@ -10,13 +10,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::args::session::CallArgs;
-use crate::args::{Cli, Command, Format, GlobalArgs, PayloadArgs, RepairSkipArgs};
+use crate::client::call::CallArgs;
 use crate::commands::cluster::hash::NodeHash;
-use crate::commands::module::list::ModuleDetails;
-use crate::commands::{repair, stream};
-use crate::error::{CliError, Slug};
-use crate::terminal::output::{Exit, one_line, print, print_json};
+use crate::commands::module::show::ModuleDetails;
+use crate::commands::repair::skip::{self, RepairSkipArgs};
+use crate::commands::stream;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::{Format, GlobalArgs};
+use crate::payload::PayloadArgs;
+use crate::terminal::escape::one_line;
+use crate::terminal::output::{print, print_json};
 
 write_old_names!(ModuleDetails, "active" was "in-force");
 write_old_names!(NodeHash, "consistency-check" was "checkpoint");
@@ -47,7 +51,7 @@ pub(crate) struct WatchArgs {
 }
 
 /// `quorate watch`.
-pub(crate) async fn watch(args: &WatchArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn watch(args: &WatchArgs, options: &GlobalArgs) -> Result {
     let key = &args.key;
     if !(1..=256).contains(&key.len()) {
         return Err(CliError::input("a key has 1 to 256 bytes"));
@@ -62,7 +66,7 @@ fn print_notification(
     request: &ServerRequest,
     notification: &RawValue,
     format: Format,
-) -> Result<(), Box<CliError>> {
+) -> Result<()> {
     #[derive(Serialize)]
     struct Line<'a> {
         seq: &'a str,
@@ -90,7 +94,7 @@ fn print_notification(
     print(&one_line(&format!("[{time}] seq={seq} {change}")))
 }
 
-/// Command lines that [`Cli`] cannot accept without a change of its help.
+/// Command lines that `Cli` cannot accept without a change of its help.
 #[derive(Debug, Parser)]
 pub(crate) struct OldCli {
     #[command(flatten)]
@@ -129,14 +133,14 @@ fn parse_place(text: &str) -> Result<(u64, u32), &'static str> {
     place.ok_or("expected INDEX:POSITION")
 }
 
-pub(crate) fn parse_old_line(words: &[OsString]) -> Option<Cli> {
+pub(crate) fn parse_old_line(words: &[OsString]) -> Option<(GlobalArgs, OldSkipArgs)> {
     let OldCli { options, command } = OldCli::try_parse_from(words).ok()?;
     let OldCommand::Repair(OldRepairCommand::Skip(args)) = command;
-    Some(Cli { options, command: Command::OldSkip(args) })
+    Some((options, args))
 }
 
 /// `quorate repair skip INDEX:POSITION`. A node that panics exits, so no request can reach it.
-pub(crate) async fn skip(args: &OldSkipArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn repair_skip(args: &OldSkipArgs, options: &GlobalArgs) -> Result {
     let ((index, position), whole) = (args.place, args.whole);
     let Some(data_dir) = args.data_dir.clone() else {
         let flag = if whole { " --whole" } else { "" };
@@ -147,7 +151,7 @@ pub(crate) async fn skip(args: &OldSkipArgs, options: &GlobalArgs) -> Result<Exi
              quorate repair skip --data-dir DIR {index} {position}{flag}"
         )));
     };
-    repair::skip::run(&RepairSkipArgs { data_dir, index, position, whole }, options).await
+    skip::run(&RepairSkipArgs { data_dir, index, position, whole }, options).await
 }
 
 /// A job of the module work-queue of ed451dc. A cluster runs that module until it gets another one.

@@ -1,17 +1,26 @@
 //! Errors for users: a stable slug, a message, the place of the mistake, and a hint.
 
+mod slug;
+
 use std::io::{self, Write as _};
 
 use quorate_node::admin::{ApiError, ErrorBody, ErrorCode};
 use quorate_node::config;
 
-use crate::args::Format;
-use crate::commands::explain;
-use crate::terminal::output::{Exit, escape_controls};
+pub(crate) use self::slug::{Slug, page_of, page_of_rule};
+use crate::exit_code::Exit;
+use crate::options::Format;
+use crate::terminal::escape::escape_controls;
+
+/// Result of a command, or of a part of one.
+pub(crate) type Result<T = Exit, E = CliError> = std::result::Result<T, E>;
 
 /// Error of a command. It can have several messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct CliError {
+pub(crate) struct CliError(Box<Details>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Details {
     exit: Exit,
     slug: Slug,
     messages: Vec<Message>,
@@ -25,153 +34,66 @@ struct Message {
     hint: Option<String>,
 }
 
-macro_rules! slugs {
-    ($($name:ident = $text:literal,)*) => {
-        /// Stable names of errors. Each has a page in docs/errors.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        pub(crate) enum Slug {
-            $($name,)*
-        }
-
-        impl Slug {
-            /// All slugs with their pages.
-            pub(crate) const PAGES: &[(Self, &str)] = &[
-                $((Self::$name, include_str!(concat!("../../docs/errors/", $text, ".md"))),)*
-            ];
-
-            pub(crate) fn of(text: &str) -> Option<Self> {
-                let mut pages = Self::PAGES.iter();
-                pages.find(|(slug, _)| slug.text() == text).map(|(slug, _)| *slug)
-            }
-
-            pub(crate) fn text(self) -> &'static str {
-                match self {
-                    $(Self::$name => $text,)*
-                }
-            }
-        }
-    };
-}
-
-slugs! {
-    ApplicationError = "application-error",
-    ApplyPanicked = "apply-panicked",
-    BreaksClients = "breaks-clients",
-    BuildFailed = "build-failed",
-    CannotListen = "cannot-listen",
-    ClientOutdated = "client-outdated",
-    ClusterUnhealthy = "cluster-unhealthy",
-    ConfigInvalid = "config-invalid",
-    DirectoryNotEmpty = "directory-not-empty",
-    DoctorFailed = "doctor-failed",
-    HashIncomplete = "hash-incomplete",
-    HostError = "host-error",
-    IdentityExists = "identity-exists",
-    InvalidInput = "invalid-input",
-    NoJson = "no-json",
-    LimitsRefused = "limits-refused",
-    MembersRefused = "members-refused",
-    ModuleInitFailed = "module-init-failed",
-    ModuleDataTooLarge = "module-data-too-large",
-    ModuleDataUnreadable = "module-data-unreadable",
-    ModuleIncomplete = "module-incomplete",
-    ModuleAnswersDiffer = "module-answers-differ",
-    ModuleMigrationAborted = "module-migration-aborted",
-    ModuleMigrating = "module-migrating",
-    ModuleMigrationFailed = "module-migration-failed",
-    ModuleName = "module-name",
-    ModuleNoRoom = "module-no-room",
-    ModuleNotEmpty = "module-not-empty",
-    ModuleNotEverywhere = "module-not-everywhere",
-    ModuleNotReady = "module-not-ready",
-    ModuleDryRunUnfinished = "module-dry-run-unfinished",
-    ModuleRejected = "module-rejected",
-    ModuleStateVersion = "module-state-version",
-    ModuleSuperseded = "module-superseded",
-    ModuleTrapped = "module-trapped",
-    ModuleUnknown = "module-unknown",
-    NoLeader = "no-leader",
-    NoModule = "no-module",
-    NoModuleCrate = "no-module-crate",
-    NoSchema = "no-schema",
-    NoSession = "no-session",
-    NotAllowed = "not-allowed",
-    NotApplied = "not-applied",
-    NodeError = "node-error",
-    NodeStopped = "node-stopped",
-    NodeTooOld = "node-too-old",
-    OutcomeUnknown = "outcome-unknown",
-    RecoveryRefused = "recovery-refused",
-    ScriptFailed = "script-failed",
-    SessionEnded = "session-ended",
-    SessionRefused = "session-refused",
-    SkipRefused = "skip-refused",
-    StateHashMismatch = "state-hash-mismatch",
-    ToolchainMissing = "toolchain-missing",
-    NotAnError = "unknown-slug",
-    Unreachable = "unreachable",
-}
-
 impl CliError {
-    pub(crate) fn new(exit: Exit, slug: Slug, text: impl Into<String>) -> Box<Self> {
+    pub(crate) fn new(exit: Exit, slug: Slug, text: impl Into<String>) -> Self {
         let message = Message { slug, text: text.into(), place: None, hint: None };
-        Box::new(Self { exit, slug, messages: vec![message] })
+        Self(Box::new(Details { exit, slug, messages: vec![message] }))
     }
 
     /// Ends the command without a message and with exit code 0, because nobody reads its output any
     /// more. An example is `| head -1`.
-    pub(crate) fn output_closed() -> Box<Self> {
-        Box::new(Self { exit: Exit::OK, slug: Slug::HostError, messages: Vec::new() })
+    pub(crate) fn output_closed() -> Self {
+        Self(Box::new(Details { exit: Exit::OK, slug: Slug::HostError, messages: Vec::new() }))
     }
 
     /// A failure of this computer, not of the cluster.
-    pub(crate) fn host(text: impl Into<String>) -> Box<Self> {
+    pub(crate) fn host(text: impl Into<String>) -> Self {
         Self::new(Exit::REFUSED, Slug::HostError, text)
     }
 
     /// The user gave something invalid.
-    pub(crate) fn input(text: impl Into<String>) -> Box<Self> {
+    pub(crate) fn input(text: impl Into<String>) -> Self {
         Self::new(Exit::USAGE, Slug::InvalidInput, text)
     }
 
     /// Adds advice to the last message. It may have several lines.
-    pub(crate) fn hint(mut self: Box<Self>, hint: impl Into<String>) -> Box<Self> {
-        if let Some(message) = self.messages.last_mut() {
+    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+        if let Some(message) = self.0.messages.last_mut() {
             message.hint = Some(hint.into());
         }
         self
     }
 
     /// Appends the messages of another error. The exit code and the slug stay.
-    pub(crate) fn and(mut self: Box<Self>, other: Self) -> Box<Self> {
-        self.messages.extend(other.messages);
+    pub(crate) fn and(mut self, other: Self) -> Self {
+        self.0.messages.extend(other.0.messages);
         self
     }
 
     /// Returns the messages without slugs and hints.
     pub(crate) fn message(&self) -> String {
-        let messages: Vec<_> = self.messages.iter().map(|it| it.text.as_str()).collect();
+        let messages: Vec<_> = self.0.messages.iter().map(|it| it.text.as_str()).collect();
         messages.join("\n")
     }
 
     pub(crate) fn slug(&self) -> Slug {
-        self.slug
+        self.0.slug
     }
 
     /// Changes the exit code.
-    pub(crate) fn with_exit(mut self: Box<Self>, exit: Exit) -> Box<Self> {
-        self.exit = exit;
+    pub(crate) fn with_exit(mut self, exit: Exit) -> Self {
+        self.0.exit = exit;
         self
     }
 
     pub(crate) fn exit(&self) -> Exit {
-        self.exit
+        self.0.exit
     }
 
     pub(crate) fn text(&self, colored: bool) -> String {
         let (bold_red, plain) = if colored { ("\x1b[1;31m", "\x1b[0m") } else { ("", "") };
         let mut shown = String::new();
-        for message in &self.messages {
+        for message in &self.0.messages {
             let slug = message.slug.text();
             shown +=
                 &format!("{bold_red}error[{slug}]{plain}: {}\n", escape_controls(&message.text));
@@ -190,11 +112,11 @@ impl CliError {
             Some(place) => format!("{}\n{place}", message.text),
             None => message.text.clone(),
         };
-        let messages: Vec<_> = self.messages.iter().map(with_place).collect();
+        let messages: Vec<_> = self.0.messages.iter().map(with_place).collect();
         let error = ErrorBody {
-            code: self.slug.text().to_owned(),
+            code: self.0.slug.text().to_owned(),
             message: messages.join("\n"),
-            hint: self.messages.iter().find_map(|message| message.hint.clone()),
+            hint: self.0.messages.iter().find_map(|message| message.hint.clone()),
             leader: None,
         };
         let json = serde_json::to_string(&ApiError { error });
@@ -203,7 +125,7 @@ impl CliError {
 
     /// Writes the error to standard error.
     pub(crate) fn report(&self, format: Format, colored: bool) {
-        if self.messages.is_empty() {
+        if self.0.messages.is_empty() {
             return;
         }
         let text = match format {
@@ -215,7 +137,7 @@ impl CliError {
     }
 }
 
-impl From<config::Error> for Box<CliError> {
+impl From<config::Error> for CliError {
     fn from(error: config::Error) -> Self {
         let messages = error.problems().iter().map(|problem| Message {
             slug: Slug::ConfigInvalid,
@@ -224,7 +146,7 @@ impl From<config::Error> for Box<CliError> {
             hint: problem.hint.clone(),
         });
         let messages = messages.collect();
-        Self::new(CliError { exit: Exit::USAGE, slug: Slug::ConfigInvalid, messages })
+        Self(Box::new(Details { exit: Exit::USAGE, slug: Slug::ConfigInvalid, messages }))
     }
 }
 
@@ -248,12 +170,12 @@ fn slug_of(error: &ErrorBody) -> Slug {
         Some(CannotLead | MajorityLost | NodeUnknown | TooManyNodes) => Slug::MembersRefused,
         Some(code) if code.is_refusal() => Slug::NotApplied,
         // An activation fails with the name of the admission rule that the module breaks.
-        None if explain::page_of_rule(&error.code).is_some() => Slug::ModuleRejected,
+        None if page_of_rule(&error.code).is_some() => Slug::ModuleRejected,
         _ => Slug::NodeError,
     })
 }
 
-impl From<ErrorBody> for Box<CliError> {
+impl From<ErrorBody> for CliError {
     fn from(error: ErrorBody) -> Self {
         if is_too_old(&error) {
             let text = format!("the node is too old for this command: {}", error.message);
@@ -297,7 +219,7 @@ mod tests {
         ] {
             let (code, message) = (code.to_owned(), "why".to_owned());
             let body = ErrorBody { code: code.clone(), message, hint: None, leader: None };
-            let error = Box::<CliError>::from(body);
+            let error = CliError::from(body);
             assert_eq!((error.slug(), error.exit()), (slug, exit), "{code}");
         }
     }

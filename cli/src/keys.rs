@@ -2,3 +2,4 @@
 
 pub(crate) mod authority;
 pub(crate) mod cluster_folder;
+pub(crate) mod node_config;

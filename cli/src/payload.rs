@@ -2,30 +2,49 @@
 //! as bytes.
 
 pub(crate) mod by_name;
+pub(crate) mod converter;
 
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::path::{Path, PathBuf};
 
-use hyper::StatusCode;
-use quorate_node::admin::{
-    ARGUMENT_BYTES_MAX, ConversionRequest, ConversionResponse, ErrorCode, PayloadKind, hex, unhex,
-};
-use quorate_node::compat::VIEW_PATH;
+use clap::Args;
+use quorate_node::admin::ARGUMENT_BYTES_MAX;
 use serde_json::value::RawValue;
-use tokio::time::Instant;
 
-use crate::args::PayloadArgs;
-use crate::client::http::{self, NodeError, RequestError};
-use crate::client::topology::DiscoveredTopology;
-use crate::error::{CliError, Slug, is_too_old};
-use crate::payload::by_name::begin_with_name;
+use self::by_name::begin_with_name;
+use crate::error::{CliError, Result};
 use crate::terminal::input::{self, read_file, read_text};
-use crate::terminal::output::Exit;
 
 const INPUT_BYTES_MAX: u64 = 4 << 20;
-/// Pause before the nodes are asked again, if a node is still loading its module.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Args)]
+#[group(multiple = false)]
+pub(crate) struct PayloadArgs {
+    /// A name with its fields, or the payload as JSON; @FILE reads a file, and - standard input.
+    /// Without arguments, the names are listed
+    #[arg(value_name = "NAME [FIELD=VALUE]...|JSON|@FILE", allow_negative_numbers = true)]
+    pub(crate) arguments: Vec<String>,
+    /// Payload as bytes, in hexadecimal
+    #[arg(long, value_name = "HEX", value_parser = parse_hex)]
+    pub(crate) hex: Option<HexBytes>,
+    /// File with the payload as bytes
+    #[arg(long, value_name = "FILE")]
+    pub(crate) file: Option<PathBuf>,
+}
+
+impl PayloadArgs {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.arguments.is_empty() && self.hex.is_none() && self.file.is_none()
+    }
+}
+
+/// Wraps a vector: clap takes a plain `Vec` for an option that may be repeated.
+#[derive(Debug, Clone)]
+pub(crate) struct HexBytes(pub(crate) Vec<u8>);
+
+fn parse_hex(text: &str) -> Result<HexBytes, String> {
+    let bytes = hex::decode(text).ok().map(HexBytes);
+    bytes.ok_or_else(|| "expected two hexadecimal digits for each byte".to_owned())
+}
 
 /// A payload in the form in which users write and read it.
 #[derive(Debug)]
@@ -38,7 +57,7 @@ pub(crate) enum UserPayload {
 impl UserPayload {
     /// Reads the payload that the arguments give. Returns `None` if they begin with a name: the
     /// schema of the module is then necessary.
-    pub(crate) fn read(args: &PayloadArgs) -> Result<Option<Self>, Box<CliError>> {
+    pub(crate) fn read(args: &PayloadArgs) -> Result<Option<Self>> {
         if let Some(bytes) = &args.hex {
             return Ok(Some(Self::Bytes(bytes.0.clone())));
         }
@@ -70,7 +89,7 @@ impl UserPayload {
     pub(crate) fn text(&self) -> String {
         match self {
             Self::Json(json) => json.get().to_owned(),
-            Self::Bytes(bytes) => hex(bytes),
+            Self::Bytes(bytes) => hex::encode(bytes),
         }
     }
 
@@ -84,13 +103,13 @@ impl UserPayload {
     pub(crate) fn hex(&self) -> Option<String> {
         match self {
             Self::Json(_) => None,
-            Self::Bytes(bytes) => Some(hex(bytes)),
+            Self::Bytes(bytes) => Some(hex::encode(bytes)),
         }
     }
 }
 
 /// Reads an argument for a module: text, or the bytes of a file after `@`.
-pub(crate) fn read_module_argument(argument: Option<&str>) -> Result<Vec<u8>, Box<CliError>> {
+pub(crate) fn read_module_argument(argument: Option<&str>) -> Result<Vec<u8>> {
     let argument = argument.unwrap_or_default();
     match argument.strip_prefix('@') {
         Some(path) => read_file(Path::new(path), ARGUMENT_BYTES_MAX as u64),
@@ -99,173 +118,5 @@ pub(crate) fn read_module_argument(argument: Option<&str>) -> Result<Vec<u8>, Bo
             Err(CliError::input(format!("the argument is longer than {max} KiB")))
         }
         None => Ok(argument.as_bytes().to_vec()),
-    }
-}
-
-/// Converts payloads to JSON and back, with the module of the first node that answers.
-#[derive(Debug)]
-pub(crate) struct PayloadConverter {
-    admins: Vec<String>,
-}
-
-impl PayloadConverter {
-    pub(crate) fn new(topology: &DiscoveredTopology) -> Self {
-        Self { admins: topology.admins() }
-    }
-
-    pub(crate) async fn to_bytes(
-        &self,
-        kind: PayloadKind,
-        payload: UserPayload,
-        deadline: Instant,
-    ) -> Result<Vec<u8>, Box<CliError>> {
-        let json = match payload {
-            UserPayload::Bytes(bytes) => return Ok(bytes),
-            UserPayload::Json(json) => json,
-        };
-        let request = ConversionRequest { kind, json: Some(json), payload: None, index: None };
-        let response = self.convert(&request, deadline).await?;
-        response.payload.as_deref().and_then(unhex).ok_or_else(incomplete_response)
-    }
-
-    /// Converts a payload to JSON, with the module that was active at log entry `index`. `None`
-    /// stands for the active module.
-    pub(crate) async fn to_json(
-        &self,
-        kind: PayloadKind,
-        payload: &[u8],
-        index: Option<u64>,
-        deadline: Instant,
-    ) -> Result<Box<RawValue>, Box<CliError>> {
-        let request = ConversionRequest { kind, json: None, payload: Some(hex(payload)), index };
-        self.convert(&request, deadline).await?.json.ok_or_else(incomplete_response)
-    }
-
-    /// Converts an answer for the user: to JSON if `is_json`, else to hexadecimal. `index` is the
-    /// log entry of the answer. If the conversion fails, logs a warning and returns the bytes,
-    /// because the call itself has succeeded.
-    pub(crate) async fn to_user(
-        &self,
-        is_json: bool,
-        kind: PayloadKind,
-        payload: Vec<u8>,
-        index: u64,
-        deadline: Instant,
-    ) -> UserPayload {
-        if !is_json {
-            return UserPayload::Bytes(payload);
-        }
-        match self.to_json(kind, &payload, Some(index), deadline).await {
-            Ok(json) => UserPayload::Json(json),
-            Err(error) => {
-                tracing::warn!("cannot show the answer as JSON: {}", error.text(false).trim_end());
-                UserPayload::Bytes(payload)
-            }
-        }
-    }
-
-    async fn convert(
-        &self,
-        request: &ConversionRequest,
-        deadline: Instant,
-    ) -> Result<ConversionResponse, Box<CliError>> {
-        let hint = format!("{}; --hex and --file work without them", http::ADMIN_HINT);
-        let is_starting = AtomicBool::new(false);
-        loop {
-            let post = async |admin: &str, deadline| {
-                let mut answer = http::post(admin, "/v1/payloads/convert", request, deadline).await;
-                if matches!(&answer, Err(RequestError::Refused(_, error)) if is_too_old(error)) {
-                    answer = http::post(admin, VIEW_PATH, request, deadline).await;
-                }
-                match answer {
-                    Err(RequestError::Refused(_, error))
-                        if error.known_code() == Some(ErrorCode::NoModule) =>
-                    {
-                        is_starting.store(true, Ordering::Relaxed);
-                        Err(NodeError::TryNext(error.message))
-                    }
-                    answer => answer.map_err(conversion_error),
-                }
-            };
-            let answer: Result<ConversionResponse, _> =
-                http::first_answer(&self.admins, deadline, &hint, post).await;
-            let is_unanswered = matches!(&answer, Err(error) if error.slug() == Slug::Unreachable);
-            if !is_unanswered || !is_starting.load(Ordering::Relaxed) {
-                return answer;
-            }
-            if Instant::now() + RETRY_PAUSE >= deadline {
-                let text = "no module is active yet";
-                return Err(CliError::new(Exit::REFUSED, Slug::NoModule, text));
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-    }
-}
-
-fn conversion_error(error: RequestError) -> NodeError {
-    NodeError::Final(match error {
-        RequestError::Refused(status, error)
-            if status.is_client_error()
-                && status != StatusCode::FORBIDDEN
-                && !is_too_old(&error) =>
-        {
-            CliError::input(error.message)
-        }
-        RequestError::Refused(_, error) if error.known_code() == Some(ErrorCode::NoJson) => {
-            CliError::new(Exit::USAGE, Slug::NoJson, error.message)
-                .hint("give the payload as bytes, with --hex or --file")
-        }
-        other => return other.into(),
-    })
-}
-
-fn incomplete_response() -> Box<CliError> {
-    CliError::host("the response of a node lacks the converted payload")
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::{BufRead as _, BufReader, Write as _};
-    use std::net::TcpListener;
-
-    use super::*;
-
-    const STARTING: (u16, &str) = (503, r#"{"error":{"code":"no-module","message":"not yet"}}"#);
-    const CONVERTED: (u16, &str) = (200, r#"{"json":7}"#);
-
-    /// Starts an admin API that sends these responses in turn. Returns its address.
-    fn start_node(responses: &'static [(u16, &'static str)]) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-        let address = listener.local_addr().expect("the port is bound").to_string();
-        std::thread::spawn(move || {
-            for (status, body) in responses.iter().cycle() {
-                let (mut stream, _) = listener.accept().expect("a client connects");
-                // The request ends with its JSON.
-                BufReader::new(&stream).read_until(b'}', &mut Vec::new()).expect("it arrives");
-                let length = body.len();
-                let text = format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n{body}");
-                stream.write_all(text.as_bytes()).expect("the client waits");
-            }
-        });
-        address
-    }
-
-    async fn convert_at(admins: Vec<String>) -> Result<String, Box<CliError>> {
-        let converter = PayloadConverter { admins };
-        let deadline = Instant::now() + Duration::from_secs(8);
-        let json = converter.to_json(PayloadKind::Request, &[7], None, deadline).await?;
-        Ok(json.get().to_owned())
-    }
-
-    #[tokio::test]
-    async fn next_node_converts_while_the_first_one_starts() {
-        let admins = vec![start_node(&[STARTING]), start_node(&[CONVERTED])];
-        assert_eq!(convert_at(admins).await, Ok("7".to_owned()));
-    }
-
-    #[tokio::test]
-    async fn conversion_waits_until_a_node_has_a_module() {
-        let admins = vec![start_node(&[STARTING, CONVERTED])];
-        assert_eq!(convert_at(admins).await, Ok("7".to_owned()));
     }
 }

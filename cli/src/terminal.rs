@@ -1,6 +1,7 @@
 //! Input, output, questions and signals.
 
 pub(crate) mod confirm;
+pub(crate) mod escape;
 pub(crate) mod input;
 pub(crate) mod output;
 pub(crate) mod progress;

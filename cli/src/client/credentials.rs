@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use quorate_client::ClientBuilder;
-use quorate_node::admin::{hex, unhex};
 use quorate_protocol::{SessionId, SessionSecret};
 
-use crate::error::CliError;
+use crate::error::{CliError, Result};
 use crate::terminal::input::read_text;
 
 const FILE_BYTES_MAX: u64 = 1024;
@@ -24,7 +23,7 @@ impl SessionCredentials {
     }
 
     /// Reads the option `--session`: `ID:SECRET`, or `@` and a file that contains it.
-    pub(crate) fn read(option: Option<&str>) -> Result<Option<Self>, Box<CliError>> {
+    pub(crate) fn read(option: Option<&str>) -> Result<Option<Self>> {
         let Some(option) = option.map(str::trim).filter(|option| !option.is_empty()) else {
             return Ok(None);
         };
@@ -41,7 +40,7 @@ impl SessionCredentials {
 
     fn parse(text: &str) -> Option<Self> {
         let (session, secret) = match text.split_once(':') {
-            Some((session, secret)) => (session, unhex(secret)?.try_into().ok()?),
+            Some((session, secret)) => (session, hex::decode(secret).ok()?.try_into().ok()?),
             // Sessions of protocol version 1 have no secret.
             None => (text, SessionSecret::NONE.0),
         };
@@ -53,7 +52,7 @@ impl SessionCredentials {
     }
 
     pub(crate) fn secret(&self) -> String {
-        hex(&self.secret.0)
+        hex::encode(self.secret.0)
     }
 
     /// Makes the client resume this session instead of opening a new one.

@@ -5,14 +5,15 @@ use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_client::{Client, ClientBuilder, CurveTransport};
-use quorate_node::admin::ErrorBody;
+use quorate_node::admin::{ErrorBody, ErrorCode};
 use quorate_raft::network::tls::{ANY_NODE, Tls};
+use quorate_zmtp::ProtocolError;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use crate::args::GlobalArgs;
-use crate::client::http::not_allowed;
-use crate::error::CliError;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
 
 const DAY_SECONDS: u64 = 24 * 3600;
 /// Days between the first warning and the expiry of an operator's certificate.
@@ -30,7 +31,7 @@ pub(crate) struct Identity {
 }
 
 /// Reads the folder that `--identity` names. Without it, all connections are plain.
-pub(crate) fn load(options: &GlobalArgs) -> Result<(), Box<CliError>> {
+pub(crate) fn load(options: &GlobalArgs) -> Result<()> {
     let Some(folder) = &options.identity else { return Ok(()) };
     let transport = CurveTransport::from_folder(folder).map_err(|error| {
         CliError::input(error.to_string()).hint(
@@ -75,7 +76,7 @@ pub(crate) fn check_operator() -> Result<(), ErrorBody> {
 }
 
 /// Reads the certificate of an operator or a node.
-pub(crate) fn read_tls(folder: &Path) -> Result<Tls, Box<CliError>> {
+pub(crate) fn read_tls(folder: &Path) -> Result<Tls> {
     quorate_node::identity::read_tls(folder)
         .map_err(|error| CliError::input(error.to_string()).hint(error.hint))
 }
@@ -103,4 +104,25 @@ impl Identity {
         let tls = self.tls.as_ref().ok_or("the identity has no certificate")?;
         tls.connect(ANY_NODE, stream).await.map_err(|error| error.to_string())
     }
+}
+
+/// Error of a plain connection to a node that accepts only encrypted ones.
+pub(crate) const NEEDS_IDENTITY: &str =
+    "the node expects an encrypted connection: --identity FOLDER";
+
+/// Returns the refusal of an identity that fails before any HTTP is exchanged.
+pub(crate) fn not_allowed(message: String, hint: &str) -> ErrorBody {
+    let (code, hint) = (ErrorCode::NotAllowed.as_str().to_owned(), Some(hint.to_owned()));
+    ErrorBody { code, message, hint, leader: None }
+}
+
+/// Returns an error if nodes have refused the keys of this process at their client endpoints. `failures` has
+/// the error of each endpoint.
+pub(crate) fn refused_keys(failures: &[String]) -> Option<CliError> {
+    let refusals = [NEEDS_IDENTITY.to_owned(), ProtocolError::KeyRefused.to_string()];
+    failures.iter().find(|failure| refusals.iter().any(|refusal| failure.ends_with(refusal)))?;
+    let text = format!("no node accepts your keys\n  {}", failures.join("\n  "));
+    Some(CliError::new(Exit::REFUSED, Slug::NotAllowed, text).hint(
+        "--identity, or QUORATE_IDENTITY, must name keys that are in the file `clients` of the nodes",
+    ))
 }

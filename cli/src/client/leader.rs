@@ -1,15 +1,14 @@
 //! Requests that only the leader can serve. They follow the leader when it changes.
 
 use quorate_node::admin::{ErrorBody, ErrorCode};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::{Duration, Instant, sleep};
 
-use crate::args::GlobalArgs;
-use crate::client::http::{self, RequestError};
-use crate::client::topology::discover_leader;
-use crate::error::{CliError, Slug};
-use crate::terminal::output::Exit;
+use super::admin_api::AdminClient;
+use super::http::RequestError;
+use super::topology::discover_leader;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
 
 /// Pause after the first attempt. It doubles, because a request can have a whole module.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -33,8 +32,8 @@ enum NextStep {
     /// Retry at this admin address, which belongs to the new leader.
     FollowLeader(String),
     /// Find the leader again, and retry. The error is for the case that the time is over.
-    Retry(Box<CliError>),
-    Fail(Box<CliError>),
+    Retry(CliError),
+    Fail(CliError),
 }
 
 /// Remembers the leader between requests.
@@ -58,7 +57,7 @@ impl<'a> LeaderClient<'a> {
     }
 
     /// Returns the admin address of the leader. Prefers one that has not `failed`.
-    async fn find(&mut self, failed: &[String]) -> Result<String, Box<CliError>> {
+    async fn find(&mut self, failed: &[String]) -> Result<String> {
         let endpoints = match &self.members[..] {
             [] => self.options.endpoints(),
             members => members.to_vec(),
@@ -68,18 +67,17 @@ impl<'a> LeaderClient<'a> {
         topology.leader_admin().ok_or_else(|| no_leader("no node leads"))
     }
 
-    /// Sends a request, and retries until the deadline while the leader changes. `send` gets the
-    /// admin address of the leader and the deadline.
+    /// Sends a request, and retries until the deadline while the leader changes.
     ///
     /// # Errors
     /// The leader refused, or there is no leader, or the outcome is unknown.
     pub(crate) async fn request<T>(
         &mut self,
         unconfirmed: UnconfirmedPolicy,
-        send: impl AsyncFn(String, Instant) -> Result<T, RequestError>,
-    ) -> Result<T, Box<CliError>> {
+        send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+    ) -> Result<T> {
         // If one attempt has an unknown outcome, so has the whole request.
-        let mut unknown: Option<Box<CliError>> = None;
+        let mut unknown: Option<CliError> = None;
         let mut pause = RETRY_PAUSE;
         let mut failed = Vec::new();
         loop {
@@ -91,7 +89,7 @@ impl<'a> LeaderClient<'a> {
                 // If no node has ever answered, the endpoints are probably wrong.
                 Err(error) if self.members.is_empty() => return Err(unknown.unwrap_or(error)),
                 Err(error) => NextStep::Retry(error),
-                Ok(admin) => match send(admin.clone(), self.deadline).await {
+                Ok(admin) => match send(AdminClient::new(&admin, self.deadline)).await {
                     Ok(answer) => {
                         self.admin = Some(admin);
                         return Ok(answer);
@@ -110,7 +108,7 @@ impl<'a> LeaderClient<'a> {
                         // An earlier attempt may have activated the module, and someone else may
                         // have replaced it since.
                         Some(unknown) if error.slug() == Slug::ModuleSuperseded => {
-                            unknown.and(*error)
+                            unknown.and(error)
                         }
                         _ => error,
                     });
@@ -128,17 +126,15 @@ impl<'a> LeaderClient<'a> {
             pause = (2 * pause).min(RETRY_PAUSE_MAX);
         }
     }
+}
 
-    /// Sends `body` as JSON. See [`LeaderClient::request`].
-    pub(crate) async fn post<T: DeserializeOwned>(
-        &mut self,
-        path: &str,
-        body: &impl Serialize,
-        unconfirmed: UnconfirmedPolicy,
-    ) -> Result<T, Box<CliError>> {
-        let post = async |admin: String, deadline| http::post(&admin, path, body, deadline).await;
-        self.request(unconfirmed, post).await
-    }
+/// Sends one request to the leader, within `--timeout`. See [`LeaderClient::request`].
+pub(crate) async fn ask_leader<T>(
+    options: &GlobalArgs,
+    unconfirmed: UnconfirmedPolicy,
+    send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+) -> Result<T> {
+    LeaderClient::new(options, Instant::now() + options.timeout).request(unconfirmed, send).await
 }
 
 fn next_step(admin: &str, error: RequestError, unconfirmed: UnconfirmedPolicy) -> NextStep {
@@ -163,7 +159,7 @@ fn after_refusal(mut error: ErrorBody, unconfirmed: UnconfirmedPolicy) -> NextSt
     }
 }
 
-fn after_unconfirmed(error: Box<CliError>, unconfirmed: UnconfirmedPolicy) -> NextStep {
+fn after_unconfirmed(error: CliError, unconfirmed: UnconfirmedPolicy) -> NextStep {
     let unknown =
         |hint| CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, error.message()).hint(hint);
     match unconfirmed {
@@ -173,12 +169,12 @@ fn after_unconfirmed(error: Box<CliError>, unconfirmed: UnconfirmedPolicy) -> Ne
     }
 }
 
-fn unreachable(admin: &str, why: &str) -> Box<CliError> {
+fn unreachable(admin: &str, why: &str) -> CliError {
     let text = format!("the leader does not answer at {admin}: {why}");
     CliError::new(Exit::UNREACHABLE, Slug::Unreachable, text)
 }
 
-fn no_leader(text: &str) -> Box<CliError> {
+fn no_leader(text: &str) -> CliError {
     CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text)
         .hint("a majority of the nodes must run and reach each other: see `quorate cluster status`")
 }

@@ -7,18 +7,19 @@ use quorate_client::{
     SessionEndReason,
 };
 use quorate_core::module::Trap;
-use quorate_node::admin::{PayloadKind, hex};
+use quorate_node::admin::PayloadKind;
 use quorate_protocol::v2::RejectReason;
 use tokio::time::Instant;
 
-use crate::args::GlobalArgs;
-use crate::client::credentials::SessionCredentials;
-use crate::client::identity;
-use crate::client::topology::DiscoveredTopology;
-use crate::error::{CliError, Slug};
+use super::credentials::SessionCredentials;
+use super::identity;
+use super::topology::DiscoveredTopology;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
+use crate::payload::UserPayload;
 use crate::payload::by_name::CallKind;
-use crate::payload::{PayloadConverter, UserPayload};
-use crate::terminal::output::Exit;
+use crate::payload::converter::PayloadConverter;
 
 /// A session that could not be closed expires after this time.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -41,7 +42,7 @@ impl Session {
         topology: &DiscoveredTopology,
         deadline: Instant,
         configure: impl FnOnce(ClientBuilder) -> ClientBuilder,
-    ) -> Result<Self, Box<CliError>> {
+    ) -> Result<Self> {
         let left = time_left(deadline);
         let builder = identity::client(topology.session_endpoints(options.endpoints()))
             .session_timeout(SESSION_TIMEOUT)
@@ -59,7 +60,7 @@ impl Session {
         topology: &DiscoveredTopology,
         deadline: Instant,
         credentials: SessionCredentials,
-    ) -> Result<Self, Box<CliError>> {
+    ) -> Result<Self> {
         let resume = |builder| credentials.resume(builder);
         match Self::open(options, topology, deadline, resume).await {
             Ok(session) => Ok(Self { is_resumed: true, ..session }),
@@ -84,7 +85,7 @@ impl Session {
         payload: Vec<u8>,
         is_json: bool,
         deadline: Instant,
-    ) -> Result<(u64, UserPayload), Box<CliError>> {
+    ) -> Result<(u64, UserPayload)> {
         let client = self.client_until(deadline);
         let answered = match kind {
             CallKind::Command => client.call_bytes(payload).await.map(|applied| {
@@ -131,7 +132,7 @@ impl Session {
 
     /// Closes the session after a failed call, and converts the error. If the outcome of the call
     /// is unknown, the session stays open, because the command may still be on its way.
-    async fn close_after(self, error: CallError, deadline: Instant) -> Box<CliError> {
+    async fn close_after(self, error: CallError, deadline: Instant) -> CliError {
         let is_unknown = error.is_outcome_unknown();
         let error = call_error(&self.converter, error, deadline).await;
         if !is_unknown {
@@ -156,7 +157,7 @@ pub(crate) async fn call_error(
     converter: &PayloadConverter,
     error: CallError,
     deadline: Instant,
-) -> Box<CliError> {
+) -> CliError {
     if error.is_outcome_unknown() {
         return CliError::new(Exit::UNKNOWN, Slug::OutcomeUnknown, error.to_string()).hint(
             "the command may still take effect; check that before you send it again, because the\n\
@@ -212,12 +213,12 @@ pub(crate) async fn call_error(
 fn text_or_hex(payload: Vec<u8>) -> String {
     match String::from_utf8(payload) {
         Ok(text) if !text.contains(char::is_control) => text,
-        Ok(text) => hex(text.as_bytes()),
-        Err(error) => hex(error.as_bytes()),
+        Ok(text) => hex::encode(text.as_bytes()),
+        Err(error) => hex::encode(error.as_bytes()),
     }
 }
 
-fn connect_error(error: &ConnectError, topology: &DiscoveredTopology) -> Box<CliError> {
+fn connect_error(error: &ConnectError, topology: &DiscoveredTopology) -> CliError {
     match error {
         ConnectError::TimedOut { last } => {
             let (slug, text) = match (topology.topology.leader, last) {

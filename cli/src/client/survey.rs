@@ -10,10 +10,11 @@ use quorate_protocol::NodeId;
 use quorate_protocol::v2::Member;
 use tokio::time::Instant;
 
-use crate::args::GlobalArgs;
-use crate::client::http::{self, RequestError};
-use crate::client::topology::discover_all;
-use crate::error::CliError;
+use super::admin_api::AdminClient;
+use super::http::RequestError;
+use super::topology::discover_all;
+use crate::error::Result;
+use crate::options::GlobalArgs;
 
 /// Time for a member that is found late, because another node was silent until the deadline.
 const STATUS_TIME_MIN: Duration = Duration::from_secs(1);
@@ -34,10 +35,7 @@ pub(crate) struct SurveyedNode {
 }
 
 impl Survey {
-    pub(crate) async fn take(
-        options: &GlobalArgs,
-        deadline: Instant,
-    ) -> Result<Self, Box<CliError>> {
+    pub(crate) async fn take(options: &GlobalArgs, deadline: Instant) -> Result<Self> {
         let answers = discover_all(options, deadline).await?.answers;
         let topologies = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
         let mut found: Vec<Member> = topologies.flat_map(|it| it.members.clone()).collect();
@@ -47,7 +45,7 @@ impl Survey {
             found.dedup_by(|one, other| one.admin == other.admin);
             let deadline = deadline.max(Instant::now() + STATUS_TIME_MIN);
             let asked = found.into_iter().map(async |member| {
-                let status = http::get(&member.admin, "/v1/status", deadline).await;
+                let status = AdminClient::new(&member.admin, deadline).status().await;
                 SurveyedNode { member, status }
             });
             nodes.extend(join_all(asked).await);

@@ -8,14 +8,15 @@ use futures::stream::FuturesUnordered;
 use quorate_client::{Topology, Transport as _, ZmqTransport};
 use quorate_protocol::Nonce;
 use quorate_protocol::v2::{ClientMessage, Member, ServerMessage};
-use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout_at};
 
-use crate::args::GlobalArgs;
-use crate::client::http;
-use crate::client::identity;
-use crate::error::{CliError, Slug};
-use crate::terminal::output::Exit;
+use super::admin_api::AdminClient;
+use super::any_node::{ADMIN_HINT, first_answer};
+use super::http::RequestError;
+use super::identity;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
 
 #[derive(Debug)]
 pub(crate) struct DiscoveredTopology {
@@ -34,7 +35,7 @@ const GRACE_TIME: Duration = Duration::from_secs(2);
 pub(crate) async fn discover(
     options: &GlobalArgs,
     deadline: Instant,
-) -> Result<DiscoveredTopology, Box<CliError>> {
+) -> Result<DiscoveredTopology> {
     discover_leader(options.endpoints(), &[], deadline).await
 }
 
@@ -44,7 +45,7 @@ pub(crate) async fn discover_leader(
     endpoints: Vec<String>,
     failed: &[String],
     deadline: Instant,
-) -> Result<DiscoveredTopology, Box<CliError>> {
+) -> Result<DiscoveredTopology> {
     let is_new =
         |topology: &Topology| leader(topology).is_some_and(|it| !failed.contains(&it.admin));
     discover_until(endpoints, deadline, GRACE_TIME, is_new).await
@@ -54,7 +55,7 @@ pub(crate) async fn discover_leader(
 pub(crate) async fn discover_members(
     options: &GlobalArgs,
     deadline: Instant,
-) -> Result<DiscoveredTopology, Box<CliError>> {
+) -> Result<DiscoveredTopology> {
     let has_members = |topology: &Topology| !topology.members.is_empty();
     discover_until(options.endpoints(), deadline, GRACE_TIME, has_members).await
 }
@@ -63,7 +64,7 @@ pub(crate) async fn discover_members(
 pub(crate) async fn discover_all(
     options: &GlobalArgs,
     deadline: Instant,
-) -> Result<DiscoveredTopology, Box<CliError>> {
+) -> Result<DiscoveredTopology> {
     let grace = deadline.saturating_duration_since(Instant::now()) / 2;
     discover_until(options.endpoints(), deadline, grace, |_| false).await
 }
@@ -75,7 +76,7 @@ async fn discover_until(
     mut deadline: Instant,
     grace: Duration,
     is_enough: impl Fn(&Topology) -> bool,
-) -> Result<DiscoveredTopology, Box<CliError>> {
+) -> Result<DiscoveredTopology> {
     let mut requests: FuturesUnordered<_> =
         endpoints.iter().map(async |endpoint| (endpoint.clone(), ask(endpoint).await)).collect();
     let rank = |it: &Topology| (is_enough(it), leader(it).is_some(), !it.members.is_empty());
@@ -107,7 +108,7 @@ async fn discover_until(
     let mut results: Vec<String> = answers.iter().map(result).collect();
     results.sort();
     let Some(topology) = best else {
-        if let Some(refusal) = http::refused_keys(&results) {
+        if let Some(refusal) = identity::refused_keys(&results) {
             return Err(refusal);
         }
         let text = format!("no node answers\n  {}", results.join("\n  "));
@@ -135,7 +136,7 @@ async fn ask(endpoint: &str) -> Result<Topology, String> {
     };
     let mut link = connecting.await.map_err(|error| {
         match error.source.downcast_ref().map(io::Error::kind) {
-            Some(io::ErrorKind::Unsupported) => http::NEEDS_IDENTITY.to_owned(),
+            Some(io::ErrorKind::Unsupported) => identity::NEEDS_IDENTITY.to_owned(),
             _ => error.source.to_string(),
         }
     })?;
@@ -188,15 +189,14 @@ impl DiscoveredTopology {
         without_duplicates(answered.chain(given).chain(members))
     }
 
-    /// Gets the JSON at `path` of the admin API from the leader, or from another node if the leader
-    /// does not answer.
-    pub(crate) async fn get<T: DeserializeOwned>(
+    /// Sends a request to the leader, or to another node if the leader does not answer.
+    pub(crate) async fn request<T>(
         &self,
-        path: &str,
         deadline: Instant,
-    ) -> Result<T, Box<CliError>> {
-        let get = async |admin: &str, deadline| Ok(http::get(admin, path, deadline).await?);
-        http::first_answer(&self.admins(), deadline, http::ADMIN_HINT, get).await
+        send: impl AsyncFn(AdminClient) -> Result<T, RequestError>,
+    ) -> Result<T> {
+        let send = async |admin| Ok(send(admin).await?);
+        first_answer(&self.admins(), deadline, ADMIN_HINT, send).await
     }
 }
 

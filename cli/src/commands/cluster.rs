@@ -1,5 +1,58 @@
 //! `quorate cluster` and its subcommands.
 
+mod drain;
 pub(crate) mod hash;
-pub(crate) mod members;
+mod lead;
+mod remove;
 pub(crate) mod status;
+mod token;
+
+use clap::Subcommand;
+
+use self::drain::DrainArgs;
+use self::lead::LeadArgs;
+use self::remove::RemoveArgs;
+use self::token::TokenArgs;
+use crate::client::identity::check_operator;
+use crate::client::online;
+use crate::error::Result;
+use crate::options::GlobalArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Show the role, indexes and module of every node
+    #[command(after_help = status::HELP)]
+    Status,
+    /// Print the command with which a new server joins the cluster
+    #[command(after_help = token::HELP)]
+    Token(TokenArgs),
+    /// Remove a node for good; asks first
+    #[command(after_help = remove::HELP)]
+    Remove(RemoveArgs),
+    /// Make a node the leader
+    #[command(after_help = lead::HELP)]
+    Lead(LeadArgs),
+    /// Keep a node from leading, until it restarts
+    #[command(after_help = drain::HELP)]
+    Drain(DrainArgs),
+    /// Compare the data of all nodes at one log index
+    #[command(after_help = hash::HELP)]
+    Hash,
+}
+
+pub(crate) fn run(command: &ClusterCommand, options: &GlobalArgs) -> Result {
+    match command {
+        ClusterCommand::Status => online(as_operator(status::run(options)), options),
+        ClusterCommand::Token(args) => online(token::run(args, options), options),
+        ClusterCommand::Remove(args) => online(remove::run(args, options), options),
+        ClusterCommand::Lead(args) => online(lead::run(args, options), options),
+        ClusterCommand::Drain(args) => online(drain::run(args, options), options),
+        ClusterCommand::Hash => online(as_operator(hash::run(options)), options),
+    }
+}
+
+/// Checks the identity first, for a command that would report a refusal as a problem of each node.
+async fn as_operator(command: impl Future<Output = Result>) -> Result {
+    check_operator()?;
+    command.await
+}

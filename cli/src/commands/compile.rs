@@ -2,27 +2,13 @@
 //! crashes of the compiler.
 
 use std::io::{self, Read as _, Write as _};
-use std::path::PathBuf;
 
-use quorate_engine::CompilerProcess;
 use rustix::process::{Signal, set_parent_process_death_signal};
 
-use crate::error::CliError;
-use crate::terminal::output::Exit;
+use crate::error::{CliError, Result};
+use crate::exit_code::Exit;
 
-/// Returns the command that a node uses to compile modules: this program.
-pub(crate) fn compiler() -> CompilerProcess {
-    // This path works even if another version has replaced the program on disk.
-    let own = PathBuf::from("/proc/self/exe");
-    let program = if own.exists() {
-        own
-    } else {
-        std::env::current_exe().unwrap_or_else(|_| "quorate".into())
-    };
-    CompilerProcess::new(program, &["compile"])
-}
-
-pub(crate) fn run() -> Result<Exit, Box<CliError>> {
+pub(crate) fn run() -> Result {
     let failed = |action: &str, error: io::Error| CliError::host(format!("{action}: {error}"));
     // End with the node, even if the node is killed.
     set_parent_process_death_signal(Some(Signal::KILL))

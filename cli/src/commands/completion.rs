@@ -6,18 +6,26 @@
 use std::ffi::OsStr;
 use std::time::Duration;
 
-use clap::CommandFactory as _;
-use clap_complete::engine::CompletionCandidate;
+use clap::{Args, CommandFactory as _};
+use clap_complete::engine::{ArgValueCompleter, CompletionCandidate};
 use clap_complete::env::Shells;
 use clap_complete::{CompleteEnv, Shell};
 use tokio::time::Instant;
 
-use crate::args::{Cli, Command, CompletionArgs};
-use crate::block_on;
+use crate::client::block_on;
 use crate::client::topology::discover_members;
-use crate::error::CliError;
+use crate::command_line::{Cli, Command};
+use crate::error::Result;
+use crate::exit_code::Exit;
 use crate::payload::by_name::{CallKind, active_schema, next_words};
-use crate::terminal::output::{Exit, print};
+use crate::terminal::output::print;
+
+pub(crate) const HELP: &str = "\
+The shell also completes the commands and queries of the module, if the cluster runs. The Debian
+package installs the scripts for bash, zsh and fish.
+
+Examples:
+  source <(quorate completion bash)";
 
 const PROGRAM: &str = "quorate";
 /// Replaces the script of clap_complete for zsh. That one adds a space after `key=`, and does nothing at
@@ -28,7 +36,13 @@ const VARIABLE: &str = "QUORATE_COMPLETE";
 /// Time in which the cluster must answer. The user waits for it.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(800);
 
-pub(crate) fn run(args: &CompletionArgs) -> Result<Exit, Box<CliError>> {
+#[derive(Debug, Args)]
+pub(crate) struct CompletionArgs {
+    /// Shell that runs the script
+    shell: clap_complete::Shell,
+}
+
+pub(crate) fn run(args: &CompletionArgs) -> Result {
     if args.shell == Shell::Zsh {
         print(ZSH_SCRIPT)?;
         return Ok(Exit::OK);
@@ -47,6 +61,10 @@ pub(crate) fn run(args: &CompletionArgs) -> Result<Exit, Box<CliError>> {
 pub(crate) fn answer_shell() {
     let cli = || {
         let mut cli = Cli::command();
+        for name in ["call", "query", "stream"] {
+            let complete = |words: clap::Arg| words.add(ArgValueCompleter::new(words_of_module));
+            cli = cli.mut_subcommand(name, |command| command.mut_arg("arguments", complete));
+        }
         cli.build();
         hide_options(cli)
     };
@@ -60,7 +78,7 @@ fn hide_options(command: clap::Command) -> clap::Command {
 
 /// Returns the next words of `quorate call`, `query` or `stream`, which depend on the module. Returns
 /// nothing if the cluster does not answer.
-pub(crate) fn words_of_module(current: &OsStr) -> Vec<CompletionCandidate> {
+fn words_of_module(current: &OsStr) -> Vec<CompletionCandidate> {
     let line = std::env::args_os().skip_while(|word| word != "--").skip(1);
     let line = line.map(|word| word.to_string_lossy().into_owned());
     let words = current.to_str().and_then(|current| ask_cluster(line, current));

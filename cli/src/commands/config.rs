@@ -2,16 +2,44 @@
 
 use std::io::{self, Write as _};
 
-use quorate_node::config::{
-    Config, DEFAULT_TOML, JoinToken, Layers, Loaded, Origin, Override, Setting, environment, load,
-};
-use quorate_node::node::{self, StartError};
+use clap::Subcommand;
+use quorate_node::config::{Config, DEFAULT_TOML, Loaded, Setting};
+use quorate_node::{StartError, check_config};
 use serde::Serialize;
 
-use super::serve::{driver, parse_log_filter, start_error};
-use crate::args::{ConfigCommand, ConfigSourceArgs, Format, GlobalArgs};
-use crate::error::CliError;
-use crate::terminal::output::{Exit, print, print_json};
+use crate::error::{CliError, Result};
+use crate::exit_code::Exit;
+use crate::local_node::config::{ConfigSourceArgs, parse_log_filter, read_config};
+use crate::local_node::errors::start_error;
+use crate::local_node::runtime::driver;
+use crate::options::{Format, GlobalArgs};
+use crate::terminal::output::{print, print_json};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ConfigCommand {
+    /// Check a configuration, and show each mistake with its line
+    #[command(after_help = "\
+Examples:
+  quorate config check --config quorate.toml")]
+    Check(ConfigSourceArgs),
+    /// Print the configuration that a node would use
+    #[command(after_help = "\
+Examples:
+  quorate config show --config quorate.toml
+  quorate config show --config quorate.toml --origin")]
+    Show {
+        #[command(flatten)]
+        source: ConfigSourceArgs,
+        /// Show the origin of each value: default, file, variable or flag
+        #[arg(long)]
+        origin: bool,
+    },
+    /// Print a configuration file with every key, its default and its meaning
+    #[command(after_help = "\
+Examples:
+  quorate config default > quorate.toml")]
+    Default,
+}
 
 #[derive(Serialize)]
 struct SettingOutput<'a> {
@@ -27,35 +55,21 @@ struct CheckOutput {
     warnings: Vec<String>,
 }
 
-/// Reads and checks the configuration: the file, then the environment, then the flags.
-pub(crate) fn read(
-    source: &ConfigSourceArgs,
-    join: Option<&JoinToken>,
-) -> Result<Loaded, Box<CliError>> {
-    let mut overrides = environment(std::env::vars_os())?;
-    let insecure = source.insecure.then(|| ("listen.insecure", "true".to_owned(), "--insecure"));
-    let join = join.map(|token| ("cluster.join", token.to_string(), "--join"));
-    overrides.extend(insecure.into_iter().chain(join).map(|(key, value, flag)| Override {
-        key: key.to_owned(),
-        value,
-        origin: Origin::Flag(flag.to_owned()),
-    }));
-    Ok(load(&Layers { file: source.config.clone(), overrides })?)
-}
-
-pub(crate) fn run(command: &ConfigCommand, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) fn run(command: &ConfigCommand, options: &GlobalArgs) -> Result {
     match command {
         ConfigCommand::Default => print(DEFAULT_TOML)?,
-        ConfigCommand::Check(source) => check(&read(source, None)?.config, options)?,
-        ConfigCommand::Show { source, origin } => show(&read(source, None)?, *origin, options)?,
+        ConfigCommand::Check(source) => check(&read_config(source, None)?.config, options)?,
+        ConfigCommand::Show { source, origin } => {
+            show(&read_config(source, None)?, *origin, options)?
+        }
     }
     Ok(Exit::OK)
 }
 
 /// Finds the mistakes that a start would find. Warnings go to standard error, or into the JSON.
-fn check(config: &Config, options: &GlobalArgs) -> Result<(), Box<CliError>> {
+fn check(config: &Config, options: &GlobalArgs) -> Result<()> {
     parse_log_filter(&config.log.filter)?;
-    let warnings = node::check::check(config, &driver()?);
+    let warnings = check_config(config, &driver()?);
     let warnings = warnings.map_err(|error| match error {
         StartError::DataDir { reason } => CliError::input(reason),
         error => start_error(&error, None),
@@ -70,7 +84,7 @@ fn check(config: &Config, options: &GlobalArgs) -> Result<(), Box<CliError>> {
     print(&config.node_id().map_or_else(|| "ok".to_owned(), |node| format!("ok: node {node}")))
 }
 
-fn show(loaded: &Loaded, with_origin: bool, options: &GlobalArgs) -> Result<(), Box<CliError>> {
+fn show(loaded: &Loaded, with_origin: bool, options: &GlobalArgs) -> Result<()> {
     let settings = loaded.settings().iter();
     match options.output {
         Format::Json => {

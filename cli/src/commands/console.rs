@@ -22,23 +22,25 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use quorate_node::admin::{ApiError, hex};
+use quorate_node::admin::ApiError;
 use quorate_protocol::v2::Member;
 use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Duration, Instant};
 
-use crate::args::GlobalArgs;
-use crate::client::http::{self, RequestError};
+use crate::client::admin_api::AdminClient;
+use crate::client::http::RequestError;
 use crate::client::session::Session;
 use crate::client::topology::discover;
 use crate::commands::cluster::status::ClusterReport;
-use crate::commands::serve::driver;
-use crate::error::{CliError, Slug};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::local_node::runtime::driver;
+use crate::options::GlobalArgs;
 use crate::payload::UserPayload;
 use crate::payload::by_name::CallKind;
-use crate::terminal::output::{Exit, print};
+use crate::terminal::output::print;
 use crate::terminal::signals::Signals;
 
 /// Longest body of a request: a module.
@@ -71,7 +73,7 @@ pub(crate) struct ConsoleArgs {
     port: u16,
 }
 
-pub(crate) async fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     let cannot_listen = |error| {
         CliError::new(Exit::REFUSED, Slug::CannotListen, format!("listen on {address}: {error}"))
@@ -79,7 +81,7 @@ pub(crate) async fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result<Exit
     };
     let listener = listen(address, DEFAULT_PORT).await.map_err(cannot_listen)?;
     let address = listener.local_addr().map_err(cannot_listen)?;
-    let secret = hex(&driver()?.random::<16>());
+    let secret = hex::encode(driver()?.random::<16>());
     print(&format!("console http://{address}/?key={secret}"))?;
     let mut signals = Signals::new()?;
     let console = Console { options, port: address.port(), secret, members: RefCell::default() };
@@ -137,7 +139,7 @@ impl Console<'_> {
         }
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> Result<Answer, Box<CliError>> {
+    async fn answer(&self, request: Request<Incoming>) -> Result<Answer> {
         if !is_own_page(request.headers(), self.port) {
             let text = "only the page of this console may send requests here";
             return Err(CliError::new(Exit::REFUSED, Slug::NotAllowed, text));
@@ -167,7 +169,7 @@ impl Console<'_> {
     }
 
     /// Returns the report of `quorate cluster status`.
-    async fn status(&self) -> Result<serde_json::Value, Box<CliError>> {
+    async fn status(&self) -> Result<serde_json::Value> {
         let deadline = Instant::now() + self.options.timeout.min(STATUS_TIME_MAX);
         let report = ClusterReport::ask(self.options, deadline).await?;
         self.members.replace(report.addresses());
@@ -175,12 +177,7 @@ impl Console<'_> {
     }
 
     /// Passes a request on to the admin API of a node. `path` begins with its id.
-    async fn ask_node(
-        &self,
-        path: &str,
-        method: Method,
-        body: Bytes,
-    ) -> Result<Answer, Box<CliError>> {
+    async fn ask_node(&self, path: &str, method: Method, body: Bytes) -> Result<Answer> {
         let (node, path) = path.split_at(path.find('/').unwrap_or(path.len()));
         let admin = self
             .members
@@ -188,7 +185,8 @@ impl Console<'_> {
             .iter()
             .find_map(|member| (member.node.to_string() == node).then(|| member.admin.clone()));
         let admin = admin.ok_or_else(|| CliError::input(format!("there is no node {node}")))?;
-        match http::request(&admin, method, path, body, Instant::now() + NODE_TIME_MAX).await {
+        let client = AdminClient::new(&admin, Instant::now() + NODE_TIME_MAX);
+        match client.request(method, path, body).await {
             Ok(body) if path == "/metrics" => Ok((StatusCode::OK, "text/plain", body)),
             Ok(body) => Ok((StatusCode::OK, "application/json", body)),
             Err(RequestError::Refused(status, error)) => {
@@ -204,7 +202,7 @@ impl Console<'_> {
     }
 
     /// Sends a command or query in a session of its own. The body is its JSON.
-    async fn call(&self, body: &[u8], kind: CallKind) -> Result<serde_json::Value, Box<CliError>> {
+    async fn call(&self, body: &[u8], kind: CallKind) -> Result<serde_json::Value> {
         let deadline = Instant::now() + self.options.timeout;
         let json: Box<RawValue> = serde_json::from_slice(body)
             .map_err(|error| CliError::input(format!("this is not JSON: {error}")))?;

@@ -7,17 +7,26 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use futures::future::{join_all, select_all};
 use quorate_core::state::Fault;
+use quorate_node::Node;
 use quorate_node::config::{BindAddress, Config, Endpoint, ModuleSource, Peers};
-use quorate_node::node::Node;
 use quorate_raft::network::tls::node_name;
 
-use super::serve::{driver, node_error, run_nodes, start_error};
-use crate::args::GlobalArgs;
-use crate::commands::compile::compiler;
-use crate::commands::identity::{ClusterFolder, FIRST_OPERATOR};
-use crate::error::CliError;
-use crate::terminal::output::{Exit, log_to_stderr, print};
+use crate::error::{CliError, Result};
+use crate::exit_code::Exit;
+use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR};
+use crate::local_node::errors::{node_error, start_error};
+use crate::local_node::runtime::{compiler, driver, run_nodes};
+use crate::options::GlobalArgs;
+use crate::terminal::output::{log_to_stderr, print};
 use crate::terminal::signals::Signals;
+
+pub(crate) const HELP: &str = "\
+Prints the HTTP address, the client endpoints, and `ready` when the cluster accepts commands.
+
+Examples:
+  quorate dev
+  quorate dev --nodes 1 --module ./mine.wasm
+  quorate dev --client-port 7500 --data-dir ./data";
 
 /// Folder in the data directory, with all keys of the cluster.
 const KEYS: &str = "keys";
@@ -44,7 +53,7 @@ pub(crate) struct DevArgs {
     pub(crate) secure: bool,
 }
 
-pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
     log_to_stderr(options);
     if let Some(ModuleSource::File(module)) = &args.module {
         // Otherwise, each node would report the same error.
@@ -74,7 +83,7 @@ pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result<Exit, Box<CliE
 }
 
 /// Makes the keys of the nodes and of an operator, unless an earlier run has made them.
-fn make_keys(folder: &Path, nodes: u16) -> Result<(), Box<CliError>> {
+fn make_keys(folder: &Path, nodes: u16) -> Result<()> {
     if folder.exists() {
         return Ok(());
     }
@@ -83,7 +92,7 @@ fn make_keys(folder: &Path, nodes: u16) -> Result<(), Box<CliError>> {
     (1..=nodes).try_for_each(|id| keys.add_node(u64::from(id), "127.0.0.1", None).map(drop))
 }
 
-async fn cluster(args: &DevArgs, data: &Path) -> Result<Exit, Box<CliError>> {
+async fn cluster(args: &DevArgs, data: &Path) -> Result {
     let mut signals = Signals::new()?;
     let mut nodes = Vec::new();
     let kept_data = args.data_dir.as_deref();
@@ -125,7 +134,7 @@ async fn cluster(args: &DevArgs, data: &Path) -> Result<Exit, Box<CliError>> {
 }
 
 /// Stops all nodes. Returns the error of the first one that has failed.
-async fn shut_down(nodes: Vec<Node>, kept_data: Option<&Path>) -> Result<(), Box<CliError>> {
+async fn shut_down(nodes: Vec<Node>, kept_data: Option<&Path>) -> Result<()> {
     let stopped = join_all(nodes.into_iter().map(Node::shutdown)).await;
     let failed = (1..).zip(stopped).find_map(|(id, stopped)| Some((id, stopped.err()?)));
     let Some((id, fault)) = failed else {

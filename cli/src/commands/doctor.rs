@@ -2,18 +2,38 @@
 
 mod checks;
 
+use std::path::PathBuf;
+
+use clap::Args;
 use comfy_table::{Table, presets};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::args::{DoctorArgs, GlobalArgs};
 use crate::client::topology::discover;
-use crate::error::{CliError, Slug};
-use crate::terminal::output::{Exit, print_result};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
+
+pub(crate) const HELP: &str = "\
+Checks cargo, the compiler for modules, open files, disk space and ports. With --endpoints, also
+checks the cluster. Changes nothing. Exit code 1 if nodes cannot run here, or if no node leads.
+
+Examples:
+  quorate doctor
+  quorate doctor --endpoints tcp://127.0.0.1:7400 -o json
+  quorate doctor --data-dir /var/lib/quorate";
+
+#[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {
+    /// Directory for the data of a node
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    data_dir: PathBuf,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct Check {
+pub(super) struct Check {
     name: &'static str,
     state: CheckState,
     found: String,
@@ -50,7 +70,7 @@ struct DoctorReport {
     checks: Vec<Check>,
 }
 
-pub(crate) async fn run(args: &DoctorArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn run(args: &DoctorArgs, options: &GlobalArgs) -> Result {
     let mut checks = checks::run_local(&args.data_dir);
     if let Err(problem) = crate::client::identity::check_operator() {
         checks.push(Check::warn("identity", problem.message, "quorate explain not-allowed"));

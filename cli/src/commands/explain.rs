@@ -1,11 +1,23 @@
 //! `quorate explain`: prints the page of docs/errors about an error.
 
-use crate::args::ExplainArgs;
-use crate::compat;
-use crate::error::{CliError, Slug};
-use crate::terminal::output::{Exit, print};
+use clap::Args;
 
-pub(crate) fn run(args: &ExplainArgs) -> Result<Exit, Box<CliError>> {
+use crate::compat;
+use crate::error::{CliError, Result, Slug, page_of, page_of_rule};
+use crate::exit_code::Exit;
+use crate::terminal::output::print;
+
+pub(crate) const HELP: &str = "\
+Examples:
+  quorate explain no-leader";
+
+#[derive(Debug, Args)]
+pub(crate) struct ExplainArgs {
+    /// Name of the error, in brackets after `error`
+    slug: String,
+}
+
+pub(crate) fn run(args: &ExplainArgs) -> Result {
     let name = args.slug.trim_start_matches("error[").trim_end_matches(']');
     let Some(page) = page(name) else {
         let names: Vec<_> = Slug::PAGES.iter().map(|(slug, _)| slug.text()).collect();
@@ -20,16 +32,6 @@ pub(crate) fn run(args: &ExplainArgs) -> Result<Exit, Box<CliError>> {
 pub(crate) fn page(name: &str) -> Option<&'static str> {
     let slug = Slug::of(name).or_else(|| compat::renamed_slug(name));
     slug.and_then(page_of).or_else(|| page_of_rule(name))
-}
-
-fn page_of(slug: Slug) -> Option<&'static str> {
-    Slug::PAGES.iter().find(|(other, _)| *other == slug).map(|(_, page)| *page)
-}
-
-/// Admission rules, such as `module-import`, share the page of `module-rejected`, which lists them.
-pub(crate) fn page_of_rule(name: &str) -> Option<&'static str> {
-    let page = page_of(Slug::ModuleRejected)?;
-    (name.starts_with("module-") && page.contains(&format!("`{name}`"))).then_some(page)
 }
 
 #[cfg(test)]

@@ -7,13 +7,22 @@ use quorate_schema::{Language, Precision, Schema};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::args::GlobalArgs;
 use crate::client::topology::discover_members;
-use crate::commands::module::schema::read_schema;
-use crate::error::{CliError, Slug};
-use crate::module_file::admission::read_module;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::module_file::read_module;
+use crate::module_file::schema::read_schema;
+use crate::options::GlobalArgs;
 use crate::payload::by_name::active_schema;
-use crate::terminal::output::{Exit, print, print_result};
+use crate::terminal::output::{print, print_result};
+
+pub(crate) const HELP: &str = "\
+The client is one file without dependencies, and uses the HTTP API (docs/typed-clients.md).
+
+Examples:
+  quorate generate ts --out src/kv.ts
+  quorate generate py --out kv.py --module target/kv.wasm
+  quorate generate ts --out src/kv.ts --check";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct GenerateArgs {
@@ -59,7 +68,7 @@ struct GeneratedOutput<'a> {
     queries: usize,
 }
 
-pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
     let schema: Schema = match &args.module {
         Some(file) => read_schema(file, &read_module(file)?)?,
         None => {

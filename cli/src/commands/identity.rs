@@ -1,31 +1,121 @@
 //! `quorate identity`: makes the keys and certificates of nodes, operators and clients.
 //! docs/security.md explains them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use quorate_node::identity::CLIENTS;
+use clap::{Args, Subcommand};
+use quorate_node::identity::{CLIENTS, is_name};
 use serde_json::json;
 
-pub(crate) use crate::keys::cluster_folder::ClusterFolder;
-
-use crate::args::GlobalArgs;
-use crate::args::identity::{
-    ClientIdentityArgs, Host, IdentityCommand, IdentityFolderArgs, IdentityNameArgs,
-    NewIdentityArgs, OperatorIdentityArgs,
-};
-use crate::error::CliError;
+use crate::error::{CliError, Result};
+use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR};
+use crate::keys::node_config::{CLIENT_PORT, Host, RAFT_PORT, node_config, parse_host};
+use crate::options::GlobalArgs;
 use crate::terminal::confirm::confirm;
-use crate::terminal::output::{Exit, print_result};
+use crate::terminal::output::print_result;
 
-/// Name of the first operator.
-pub(crate) const FIRST_OPERATOR: &str = "admin";
-const CLIENT_PORT: u16 = 7400;
-pub(crate) const RAFT_PORT: u16 = 7401;
-const ADMIN_PORT: u16 = 7402;
-const HEALTH_PORT: u16 = 7403;
-const HTTP_PORT: u16 = 7450;
+#[derive(Debug, Subcommand)]
+pub(crate) enum IdentityCommand {
+    /// Make the keys of a new cluster, and a configuration for each node
+    #[command(after_help = "\
+The name of the folder becomes the name of the cluster. Each node and the operator `admin` have a
+folder in it. Whoever has the file ca.key can control the cluster.
 
-pub(crate) fn run(command: &IdentityCommand, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+Examples:
+  quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3")]
+    New(NewIdentityArgs),
+    /// Make the keys of a client, and print those that a ZeroMQ socket needs
+    #[command(after_help = "\
+Also writes the client into the file `clients` of each node. Copy this file to the servers.
+
+Examples:
+  quorate identity client prod billing
+  quorate identity client prod reports --query-only -o json")]
+    Client(ClientIdentityArgs),
+    /// Make the keys of an operator, who is also a client
+    #[command(after_help = "\
+Also writes the operator into the file `clients` of each node. Copy this file to the servers.
+
+Examples:
+  quorate identity operator prod alice
+  quorate identity operator prod grafana --viewer")]
+    Operator(OperatorIdentityArgs),
+    /// Lock out a client or an operator
+    #[command(after_help = "\
+Deletes the name from the file `clients` of each node. Copy this file to the servers. Asks first
+if no other operator could change the cluster.
+
+Examples:
+  quorate identity remove prod billing")]
+    Remove(IdentityNameArgs),
+    /// Make new certificates for all nodes and operators, with the same keys
+    #[command(after_help = "\
+Replaces each tls.crt in the folder. Copy these files to the servers and operators.
+
+Examples:
+  quorate identity renew prod")]
+    Renew(IdentityFolderArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct IdentityFolderArgs {
+    /// Folder that `quorate identity new` has made
+    folder: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NewIdentityArgs {
+    /// Folder to create
+    folder: PathBuf,
+    /// Address of a server, without a port; can be repeated. The ids count from 1, or from ID
+    #[arg(long = "node", value_name = "[ID=]HOST", required = true, value_parser = parse_node)]
+    nodes: Vec<(Option<u64>, Host)>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct IdentityNameArgs {
+    /// Folder that `quorate identity new` has made
+    folder: PathBuf,
+    /// Name of the client or operator
+    #[arg(value_parser = parse_name)]
+    name: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ClientIdentityArgs {
+    #[command(flatten)]
+    client: IdentityNameArgs,
+    /// The client may not send commands
+    #[arg(long)]
+    query_only: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OperatorIdentityArgs {
+    #[command(flatten)]
+    operator: IdentityNameArgs,
+    /// The operator may only look, and send queries
+    #[arg(long)]
+    viewer: bool,
+}
+
+fn parse_node(text: &str) -> Result<(Option<u64>, Host), String> {
+    let Some((id, host)) = text.split_once('=') else { return Ok((None, parse_host(text)?)) };
+    let id = id.parse::<u32>().ok().filter(|id| *id > 0);
+    Ok((Some(id.ok_or("expected an id from 1 before the =")?.into()), parse_host(host)?))
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    if !is_name(text) {
+        return Err("expected 1 to 32 of a-z, 0-9 and -, beginning with a letter".to_owned());
+    }
+    if text.starts_with("node-") {
+        return Err("names that begin with node- are for nodes".to_owned());
+    }
+    Ok(text.to_owned())
+}
+
+pub(crate) fn run(command: &IdentityCommand, options: &GlobalArgs) -> Result {
     match command {
         IdentityCommand::New(args) => new(args, options),
         IdentityCommand::Client(args) => client(args, options),
@@ -35,7 +125,7 @@ pub(crate) fn run(command: &IdentityCommand, options: &GlobalArgs) -> Result<Exi
     }
 }
 
-fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     let path = std::path::absolute(&args.folder).unwrap_or_else(|_| args.folder.clone());
     let name = path.file_name().and_then(|name| name.to_str());
     let name = name.filter(|name| name.len() <= 64 && !name.contains(char::is_control));
@@ -89,42 +179,7 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result<Exit, Box<CliErro
     print_result(&result, text, options)
 }
 
-/// Returns the configuration file of a node that has its identity in the same folder. `members`
-/// continues the table `[cluster]`.
-pub(crate) fn node_config(host: &Host, cluster: &str, id: u64, members: &str) -> String {
-    let any = host.any_address();
-    let [client, raft, admin] =
-        [CLIENT_PORT, RAFT_PORT, ADMIN_PORT].map(|port| host.with_port(port));
-    let cluster = toml::Value::from(cluster);
-    format!(
-        r#"# `quorate config default` prints all keys with their defaults.
-
-[node]
-id = {id}
-
-[security]
-# The folder with the keys of this node, relative to this file.
-identity = "."
-
-[listen]
-client = "tcp://{any}:{CLIENT_PORT}"
-raft = "tcp://{any}:{RAFT_PORT}"
-admin = "{any}:{ADMIN_PORT}"
-advertise-client = "tcp://{client}"
-advertise-raft = "tcp://{raft}"
-advertise-admin = "{admin}"
-# Opens a port for probes and Prometheus. It needs no key, and serves only /livez, /readyz and /metrics.
-# health = "{any}:{HEALTH_PORT}"
-# Opens the HTTP API, for clients in any language. It uses TLS, and clients need their key.
-# http = "{any}:{HTTP_PORT}"
-
-[cluster]
-name = {cluster}
-{members}"#
-    )
-}
-
-fn client(args: &ClientIdentityArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+fn client(args: &ClientIdentityArgs, options: &GlobalArgs) -> Result {
     let IdentityNameArgs { folder, name } = &args.client;
     let keys = ClusterFolder::open(folder)?.add_client(name, args.query_only)?;
     let text = |_: &_| {
@@ -139,7 +194,7 @@ fn client(args: &ClientIdentityArgs, options: &GlobalArgs) -> Result<Exit, Box<C
     print_result(&keys, text, options)
 }
 
-fn operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+fn operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result {
     let IdentityNameArgs { folder, name } = &args.operator;
     ClusterFolder::open(folder)?.add_operator(name, args.viewer)?;
     let identity = folder.join(name);
@@ -150,7 +205,7 @@ fn operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result<Exit, B
     print_result(&json!({ "identity": identity }), text, options)
 }
 
-fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result {
     let (cluster, name) = (ClusterFolder::open(&args.folder)?, &args.name);
     if cluster.administrators()? == [name.as_str()] {
         confirm(&format!("{name} is the last operator who may change the cluster"), options)?;
@@ -159,7 +214,7 @@ fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result<Exit, Box<Cli
     print_result(&json!({}), |_| copy_clients(&args.folder), options)
 }
 
-fn renew(args: &IdentityFolderArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+fn renew(args: &IdentityFolderArgs, options: &GlobalArgs) -> Result {
     let renewed = ClusterFolder::open(&args.folder)?.renew()?;
     let text = |_: &_| format!("copy the new tls.crt of each: {}", renewed.join(", "));
     print_result(&json!({ "renewed": renewed }), text, options)

@@ -1,17 +1,22 @@
 //! `quorate man-pages`: writes the man pages of all commands, for packages.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use clap::CommandFactory as _;
+use clap::Args;
 use clap_mangen::Man;
 
-use crate::args::{Cli, ManPagesArgs};
-use crate::error::CliError;
-use crate::terminal::output::Exit;
+use crate::error::{CliError, Result};
+use crate::exit_code::Exit;
 
-pub(crate) fn run(args: &ManPagesArgs) -> Result<Exit, Box<CliError>> {
-    let mut cli = Cli::command().disable_help_subcommand(true);
+#[derive(Debug, Args)]
+pub(crate) struct ManPagesArgs {
+    /// Existing directory
+    dir: PathBuf,
+}
+
+pub(crate) fn run(args: &ManPagesArgs, cli: clap::Command) -> Result {
+    let mut cli = cli.disable_help_subcommand(true);
     cli.build();
     write_pages(&cli, &args.dir).map_err(|error| {
         CliError::host(format!("cannot write to {}: {error}", args.dir.display()))

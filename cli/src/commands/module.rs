@@ -1,11 +1,80 @@
 //! `quorate module` and its subcommands.
 
-pub(crate) mod build;
-pub(crate) mod check;
-pub(crate) mod deploy;
-pub(crate) mod dry_run;
-pub(crate) mod inspect;
-pub(crate) mod list;
-pub(crate) mod logs;
-pub(crate) mod run;
-pub(crate) mod schema;
+mod activation;
+mod build;
+mod check;
+mod deploy;
+mod dry_run;
+mod inspect;
+mod list;
+mod log_line;
+mod logs;
+mod lookup;
+mod rollback;
+mod run;
+mod schema;
+pub(crate) mod show;
+
+use clap::Subcommand;
+
+use self::build::ModuleBuildArgs;
+use self::check::ModuleCheckArgs;
+use self::deploy::ModuleDeployArgs;
+use self::inspect::ModuleInspectArgs;
+use self::logs::ModuleLogsArgs;
+use self::rollback::ModuleRollbackArgs;
+use self::run::ModuleRunArgs;
+use self::schema::ModuleSchemaArgs;
+use self::show::ModuleShowArgs;
+use crate::client::online;
+use crate::error::Result;
+use crate::options::GlobalArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ModuleCommand {
+    /// Build a module, and check it as a node does
+    #[command(after_help = build::HELP)]
+    Build(ModuleBuildArgs),
+    /// Check modules as a node does, and run their init function
+    #[command(after_help = check::HELP)]
+    Check(ModuleCheckArgs),
+    /// Show the manifest, memory, exports and imports of a module
+    #[command(after_help = inspect::HELP)]
+    Inspect(ModuleInspectArgs),
+    /// Show the types of a module's commands and queries, as JSON Schema
+    #[command(after_help = schema::HELP)]
+    Schema(ModuleSchemaArgs),
+    /// Test a module with a script, without a cluster
+    #[command(after_help = run::HELP)]
+    Run(ModuleRunArgs),
+    /// Upload a module to a running cluster, and activate it
+    #[command(after_help = deploy::HELP)]
+    Deploy(ModuleDeployArgs),
+    /// List the active module, earlier ones, and other stored modules
+    #[command(after_help = list::HELP)]
+    List,
+    /// Show the activations of a module, and why activations failed
+    #[command(after_help = show::HELP)]
+    Show(ModuleShowArgs),
+    /// Activate the previous module again, or another earlier one
+    #[command(after_help = rollback::HELP)]
+    Rollback(ModuleRollbackArgs),
+    /// Show the log lines, panics and traps of modules on each node
+    #[command(after_help = logs::HELP)]
+    Logs(ModuleLogsArgs),
+}
+
+pub(crate) fn run(command: &ModuleCommand, options: &GlobalArgs) -> Result {
+    match command {
+        ModuleCommand::Build(args) => build::run(args, options),
+        ModuleCommand::Check(args) => check::run(args, options),
+        ModuleCommand::Inspect(args) => inspect::run(args, options),
+        ModuleCommand::Schema(args) => schema::run(args, options),
+        ModuleCommand::Run(args) => run::run(args, options),
+        ModuleCommand::Deploy(args) => online(deploy::run(args, options), options),
+        ModuleCommand::List => online(list::run(options), options),
+        ModuleCommand::Show(args) => online(show::run(args, options), options),
+        ModuleCommand::Rollback(args) => online(rollback::run(args, options), options),
+        ModuleCommand::Logs(args) => online(logs::run(args, options), options),
+    }
+}

@@ -1,16 +1,28 @@
-//! `quorate new`: creates a crate for a module, from a module that ships with Quorate.
+//! `quorate new`: creates a crate for a module, from a template.
 //!
 //! The crate contains the sources of the SDK, in `sdk/`, and depends on them by a relative path. So
 //! it builds on every computer, also without `quorate`.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use crate::args::GlobalArgs;
-use crate::args::module::{NewArgs, TemplateName};
-use crate::error::{CliError, Slug};
-use crate::terminal::output::{Exit, print_result};
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
+
+pub(crate) const HELP: &str = "\
+The crate builds, and its tests pass, without any change. The directory sdk/ contains the sources of
+quorate-guest, so the crate also builds elsewhere.
+
+Examples:
+  quorate new counter
+  quorate new ./services/orders --template kv
+  quorate new mine --template empty";
 
 const README: &str = include_str!("../../templates/README.md");
 const GITIGNORE: &str = include_str!("../../templates/gitignore");
@@ -22,6 +34,19 @@ const RESERVED_NAMES: &str = "abstract alloc as async await become box break bui
     continue core crate deps do dyn else enum examples extern false final fn for gen if impl in \
     incremental let loop macro match mod move mut override priv proc-macro pub ref return self \
     static std struct super test trait true try type typeof unsafe use virtual where yield";
+
+#[derive(Debug, Args)]
+pub(crate) struct NewArgs {
+    /// Directory of the new crate; it must be empty or not exist yet
+    dir: PathBuf,
+    /// Module to start from
+    #[arg(long, default_value = "counter")]
+    #[arg(value_parser = PossibleValuesParser::new(TEMPLATES.iter().map(|it| it.name)))]
+    template: String,
+    /// Name of the crate and the module; by default the name of the directory
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+}
 
 /// Path of a file, with slashes, and its text.
 type File = (&'static str, &'static str);
@@ -45,8 +70,9 @@ struct Template {
 // The build script creates the constants `SDK`, `TEMPLATES` and `LOCK`.
 include!(concat!(env!("OUT_DIR"), "/embedded.rs"));
 
-pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
-    let template = template(args.template);
+pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result {
+    let template = TEMPLATES.iter().find(|template| template.name == args.template);
+    let template = template.expect("clap accepts only these names");
     let dir = &args.dir;
     let name = crate_name(args, template)?;
     fs::create_dir_all(dir).map_err(|error| file_error("create", dir, &error))?;
@@ -61,20 +87,8 @@ pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result<Exit, Box<CliE
     print_result(&output, |_| next_steps(dir, template, &name), options)
 }
 
-fn template(name: TemplateName) -> &'static Template {
-    let name = match name {
-        TemplateName::Counter => "counter",
-        TemplateName::Kv => "kv",
-        TemplateName::Seats => "seats",
-        TemplateName::WorkQueue => "work-queue",
-        TemplateName::Empty => "empty",
-    };
-    let template = TEMPLATES.iter().find(|template| template.name == name);
-    template.expect("the build script embeds every template")
-}
-
 /// Returns the name of the new crate and its module: the option `--name`, or the directory's name.
-fn crate_name(args: &NewArgs, template: &Template) -> Result<String, Box<CliError>> {
+fn crate_name(args: &NewArgs, template: &Template) -> Result<String> {
     let name = args.name.clone().or_else(|| directory_name(&args.dir));
     let name = name.ok_or_else(|| {
         CliError::input(format!("{} has no name", args.dir.display()))
@@ -118,7 +132,7 @@ fn check_name(name: &str, template: &Template) -> Result<(), &'static str> {
     }
 }
 
-fn write_crate(dir: &Path, template: &Template, name: &str) -> Result<(), Box<CliError>> {
+fn write_crate(dir: &Path, template: &Template, name: &str) -> Result<()> {
     for (path, text) in template.files {
         write(dir, path, &fill(text, template, name))?;
     }
@@ -131,19 +145,16 @@ fn write_crate(dir: &Path, template: &Template, name: &str) -> Result<(), Box<Cl
     Ok(())
 }
 
-/// Replaces the placeholders, and the name of the template's own crate.
+/// Replaces the placeholders.
 fn fill(text: &str, template: &Template, name: &str) -> String {
-    let package = format!("quorate-module-{}", template.name);
-    let in_code = |name: &str| name.replace('-', "_");
-    text.replace(&in_code(&package), &in_code(name))
-        .replace(&package, name)
+    text.replace("@crate@", &name.replace('-', "_"))
         .replace("@name@", name)
         .replace("@description@", template.description)
         .replace("@call@", template.call)
         .replace("@query@", template.query)
 }
 
-fn write(dir: &Path, path: &str, text: &str) -> Result<(), Box<CliError>> {
+fn write(dir: &Path, path: &str, text: &str) -> Result<()> {
     let path = dir.join(path);
     let parent = path.parent().unwrap_or(dir);
     fs::create_dir_all(parent).map_err(|error| file_error("create", parent, &error))?;
@@ -156,7 +167,7 @@ fn write(dir: &Path, path: &str, text: &str) -> Result<(), Box<CliError>> {
     file.write_all(text.as_bytes()).map_err(|error| file_error("write", &path, &error))
 }
 
-fn file_error(action: &str, path: &Path, error: &std::io::Error) -> Box<CliError> {
+fn file_error(action: &str, path: &Path, error: &std::io::Error) -> CliError {
     CliError::host(format!("cannot {action} {}: {error}", path.display()))
 }
 
@@ -168,8 +179,7 @@ fn next_steps(dir: &Path, template: &Template, name: &str) -> String {
          next steps:\n  \
          cd {dir}\n  \
          cargo test\n  \
-         quorate module build\n  \
-         quorate dev --module target/{name}.wasm"
+         quorate dev --watch"
     )
 }
 
@@ -177,14 +187,11 @@ fn next_steps(dir: &Path, template: &Template, name: &str) -> String {
 mod tests {
     use std::collections::BTreeSet;
 
-    use clap::ValueEnum as _;
-
     use super::*;
 
     #[test]
     fn templates_have_a_manifest_code_and_tests() {
-        for name in TemplateName::value_variants() {
-            let template = template(*name);
+        for template in TEMPLATES {
             let paths: BTreeSet<_> = template.files.iter().map(|(path, _)| *path).collect();
             for path in ["Cargo.toml", "build.rs", "clippy.toml", "src/lib.rs"] {
                 assert!(paths.contains(path), "{} has no {path}", template.name);
@@ -198,7 +205,9 @@ mod tests {
         for template in TEMPLATES {
             for (path, text) in template.files {
                 let filled = fill(text, template, "my-own");
-                for left in ["quorate-module-", "quorate_module_", "@name@", ".workspace"] {
+                for left in
+                    ["quorate-module-", "quorate_module_", "@name@", "@crate@", ".workspace"]
+                {
                     assert!(!filled.contains(left), "{} {path}: {left}", template.name);
                 }
             }

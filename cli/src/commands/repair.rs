@@ -2,3 +2,28 @@
 
 pub(crate) mod quorum;
 pub(crate) mod skip;
+
+use clap::Subcommand;
+
+use self::skip::RepairSkipArgs;
+use crate::client::online;
+use crate::error::Result;
+use crate::local_node::config::ConfigSourceArgs;
+use crate::options::GlobalArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RepairCommand {
+    /// Skip an operation at which a node panics; asks first
+    #[command(after_help = skip::HELP)]
+    Skip(RepairSkipArgs),
+    /// Begin a new cluster with this node, if most nodes are lost for good; asks first
+    #[command(after_help = quorum::HELP)]
+    Quorum(ConfigSourceArgs),
+}
+
+pub(crate) fn run(command: &RepairCommand, options: &GlobalArgs) -> Result {
+    match command {
+        RepairCommand::Skip(args) => online(skip::run(args, options), options),
+        RepairCommand::Quorum(args) => online(quorum::run(args, options), options),
+    }
+}

@@ -3,28 +3,114 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use clap::{Args, Subcommand};
 use humantime_serde::re::humantime::format_duration;
-use quorate_node::admin::{ClosedSession, PAGE_SESSIONS_MAX, SessionInfo, SessionPage};
+use quorate_node::admin::{PAGE_SESSIONS_MAX, SessionInfo, SessionPage};
+use quorate_protocol::SessionId;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::args::session::{SessionIdArgs, SessionListArgs, SessionNewArgs};
-use crate::args::{Format, GlobalArgs};
+use crate::client::admin_api::AdminClient;
 use crate::client::credentials::SessionCredentials;
-use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
+use crate::client::leader::{UnconfirmedPolicy, ask_leader};
+use crate::client::online;
 use crate::client::session::Session;
 use crate::client::topology::discover;
-use crate::error::CliError;
+use crate::error::{CliError, Result};
+use crate::exit_code::Exit;
+use crate::options::{Format, GlobalArgs, parse_timeout};
 use crate::terminal::confirm::confirm;
-use crate::terminal::output::{Exit, format_fields, format_table, one_line, print_result};
+use crate::terminal::escape::one_line;
+use crate::terminal::output::{format_fields, format_table, print_result};
 
 /// Characters that the list shows of a session's capabilities.
 const CAPABILITIES_WIDTH: usize = 40;
 
-pub(crate) async fn list(
-    args: &SessionListArgs,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+#[derive(Debug, Subcommand)]
+pub(crate) enum SessionCommand {
+    /// List the sessions of the cluster
+    #[command(after_help = "\
+Ordered by id. Only the leader knows the connections. If there is no leader, another node answers.
+
+Examples:
+  quorate session list
+  quorate session list --limit 10 -o json")]
+    List(SessionListArgs),
+    /// Show one session
+    #[command(after_help = "\
+Examples:
+  quorate session show 0b1c2d3e-4f50-4162-8374-8596a7b8c9da
+  quorate session show 0b1c2d3e-4f50-4162-8374-8596a7b8c9da -o json")]
+    Show(SessionIdArgs),
+    /// Open a session, and print ID:SECRET
+    #[command(after_help = "\
+With this, a script can use one session for several commands: `quorate call` and `quorate query` use
+the session in QUORATE_SESSION. Everyone who has the secret can use the session, but only one client
+at a time: a new client disconnects the previous one. An unused session expires after its timeout.
+
+Examples:
+  export QUORATE_SESSION=$(quorate session new)
+  quorate session new --capability role=script --session-timeout 1h > my.session
+  quorate session new -o json")]
+    New(SessionNewArgs),
+    /// Close a session, and disconnect its client; asks first
+    #[command(after_help = "\
+If the client reconnects at the same moment, the session stays open, and the exit code is 1.
+
+Examples:
+  quorate session close 0b1c2d3e-4f50-4162-8374-8596a7b8c9da --yes")]
+    Close(SessionIdArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SessionListArgs {
+    /// Maximum number of sessions
+    #[arg(long, value_name = "N", default_value_t = 100)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    limit: u32,
+    /// Only sessions after this one
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
+    after: Option<SessionId>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SessionIdArgs {
+    /// Id of the session, without the secret
+    #[arg(value_name = "ID", value_parser = parse_id)]
+    id: SessionId,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SessionNewArgs {
+    /// Property of this client for the module; can be repeated with other keys
+    #[arg(long = "capability", value_name = "KEY=VALUE", value_parser = parse_pair)]
+    capabilities: Vec<(String, String)>,
+    /// The session expires after this time without a command or query
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = parse_timeout)]
+    session_timeout: Duration,
+}
+
+fn parse_id(text: &str) -> Result<SessionId, String> {
+    text.parse().map_err(|_| "expected an id from `quorate session list`".to_owned())
+}
+
+fn parse_pair(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        _ => Err("expected KEY=VALUE, such as role=script".to_owned()),
+    }
+}
+
+pub(crate) fn run(command: &SessionCommand, options: &GlobalArgs) -> Result {
+    match command {
+        SessionCommand::List(args) => online(list(args, options), options),
+        SessionCommand::Show(args) => online(show(args, options), options),
+        SessionCommand::New(args) => online(new(args, options), options),
+        SessionCommand::Close(args) => online(close(args, options), options),
+    }
+}
+
+async fn list(args: &SessionListArgs, options: &GlobalArgs) -> Result {
     let deadline = Instant::now() + options.timeout;
     let topology = discover(options, deadline).await?;
     let limit = args.limit as usize;
@@ -32,9 +118,8 @@ pub(crate) async fn list(
         SessionPage { next: args.after.map(|after| after.to_string()), ..SessionPage::default() };
     loop {
         let count = (limit - all.sessions.len()).min(PAGE_SESSIONS_MAX);
-        let after = all.next.map_or_else(String::new, |after| format!("&after={after}"));
-        let path = format!("/v1/sessions?limit={count}{after}");
-        let page: SessionPage = topology.get(&path, deadline).await?;
+        let list = async |admin: AdminClient| admin.sessions(count, all.next.as_deref()).await;
+        let page = topology.request(deadline, list).await?;
         if all.applied_index == 0 {
             all.applied_index = page.applied_index;
         }
@@ -51,14 +136,10 @@ pub(crate) async fn list(
     Ok(Exit::OK)
 }
 
-pub(crate) async fn show(
-    args: &SessionIdArgs,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+async fn show(args: &SessionIdArgs, options: &GlobalArgs) -> Result {
     let deadline = Instant::now() + options.timeout;
     let topology = discover(options, deadline).await?;
-    let path = format!("/v1/sessions/{}", args.id);
-    let session: SessionInfo = topology.get(&path, deadline).await?;
+    let session = topology.request(deadline, async |admin| admin.session(args.id).await).await?;
     print_result(&session, session_details, options)
 }
 
@@ -68,10 +149,7 @@ struct NewSessionOutput {
     secret: String,
 }
 
-pub(crate) async fn new(
-    args: &SessionNewArgs,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+async fn new(args: &SessionNewArgs, options: &GlobalArgs) -> Result {
     let deadline = Instant::now() + options.timeout;
     let mut capabilities = BTreeMap::new();
     for (key, value) in &args.capabilities {
@@ -94,18 +172,13 @@ pub(crate) async fn new(
     print_result(&output, |output| format!("{}:{}", output.id, output.secret), options)
 }
 
-pub(crate) async fn close(
-    args: &SessionIdArgs,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+async fn close(args: &SessionIdArgs, options: &GlobalArgs) -> Result {
     confirm(&format!("this closes session {} and disconnects its client", args.id), options)?;
-    let deadline = Instant::now() + options.timeout;
-    let path = format!("/v1/sessions/{}/close", args.id);
     let unconfirmed = UnconfirmedPolicy::Unknown(
         "check with `quorate session show`; closing the session again does no harm",
     );
-    let closed: ClosedSession =
-        LeaderClient::new(options, deadline).post(&path, &(), unconfirmed).await?;
+    let closed =
+        ask_leader(options, unconfirmed, async |admin| admin.close_session(args.id).await).await?;
     print_result(&closed, |closed| format!("closed {}", closed.id), options)
 }
 

@@ -10,16 +10,24 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
-use super::call::{call, open_session};
-use crate::args::session::CallArgs;
-use crate::args::{Format, GlobalArgs};
+use crate::client::call::{CallArgs, list_names, open_session};
 use crate::client::credentials::SessionCredentials;
 use crate::client::session::{Session, call_error};
 use crate::client::topology::discover;
-use crate::error::{CliError, Slug};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::{Format, GlobalArgs};
 use crate::payload::by_name::CallKind;
-use crate::terminal::output::{Exit, one_line, print, print_json};
+use crate::terminal::escape::one_line;
+use crate::terminal::output::{print, print_json};
 use crate::terminal::signals::Signals;
+
+pub(crate) const HELP: &str = "\
+Sends a command first, if there is one. With --session, another client may have sent it.
+
+Examples:
+  quorate stream watch key=a
+  quorate stream --session @my.session -o json";
 
 #[derive(Serialize)]
 struct RequestOutput<'a> {
@@ -29,9 +37,9 @@ struct RequestOutput<'a> {
 }
 
 /// Prints a request, with the JSON of its payload.
-type PrintRequest = fn(&ServerRequest, &RawValue, Format) -> Result<(), Box<CliError>>;
+type PrintRequest = fn(&ServerRequest, &RawValue, Format) -> Result<()>;
 
-pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn run(args: &CallArgs, options: &GlobalArgs) -> Result {
     print_with(args, "waiting for requests of the module", print_request, options).await
 }
 
@@ -41,7 +49,7 @@ pub(crate) async fn print_with(
     waiting: &str,
     print: PrintRequest,
     options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+) -> Result {
     let credentials = SessionCredentials::read(args.session.as_deref())?;
     let deadline = Instant::now() + options.timeout;
     let mut signals = Signals::new()?;
@@ -55,8 +63,7 @@ pub(crate) async fn print_with(
             let topology = discover(options, deadline).await?;
             (Session::resume(options, &topology, deadline, credentials).await?, None)
         }
-        // Lists the commands.
-        (true, None) => return call(args, options).await,
+        (true, None) => return list_names(CallKind::Command, options, deadline).await,
     };
     let result = tokio::select! {
         result = print_requests(&session, command, waiting, print, options, deadline) => {
@@ -76,7 +83,7 @@ async fn print_requests(
     print: PrintRequest,
     options: &GlobalArgs,
     deadline: Instant,
-) -> Result<Infallible, Box<CliError>> {
+) -> Result<Infallible> {
     let mut requests = session.client.requests().expect("this is the only receiver");
     if let Some(command) = command
         && let Err(error) = session.client_until(deadline).call_bytes(command).await
@@ -93,11 +100,7 @@ async fn print_requests(
     Err(CliError::new(Exit::REFUSED, Slug::SessionEnded, session.describe_end().await))
 }
 
-fn print_request(
-    request: &ServerRequest,
-    json: &RawValue,
-    format: Format,
-) -> Result<(), Box<CliError>> {
+fn print_request(request: &ServerRequest, json: &RawValue, format: Format) -> Result<()> {
     match format {
         Format::Text => print(&one_line(json.get())),
         Format::Json => {

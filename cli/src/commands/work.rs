@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::Args;
 use quorate_client::{Client, ConnectionState, ServerRequests};
 use quorate_node::admin::PayloadKind;
 use tokio::sync::watch;
@@ -20,15 +21,31 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
 use self::job::{Job, JobOutcome, JobReport, JobRunner};
-use crate::args::{Capability, GlobalArgs, SLOTS_CAPABILITY, WorkArgs};
 use crate::client::session::Session;
 use crate::client::topology::{discover, discover_members};
 use crate::compat::OldJob;
-use crate::error::{CliError, Slug};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::{GlobalArgs, parse_timeout};
+use crate::payload::UserPayload;
 use crate::payload::by_name::active_schema;
-use crate::payload::{PayloadConverter, UserPayload};
-use crate::terminal::output::{Exit, one_line};
+use crate::payload::converter::PayloadConverter;
+use crate::terminal::escape::one_line;
 use crate::terminal::signals::Signals;
+
+pub(crate) const HELP: &str = "\
+Without --exec, a job is printed and then counts as done. With --exec, CMD gets the payload on
+standard input, and the variables QUORATE_JOB, QUORATE_ATTEMPT, QUORATE_CAPABILITY and
+QUORATE_VERSION. Its standard output is the result. If it fails, the job is tried again. A job may
+run more than once, but only one result counts.
+
+After Ctrl-C or SIGTERM, running commands get SIGTERM and have 5 s to end. Unfinished jobs go to
+other workers.
+
+Examples:
+  quorate work --capability resize=v1
+  quorate work --capability resize=v1 --exec 'tr a-z A-Z' --jobs 4
+  quorate work --capability count=v1 --capability sort=v2 --exec ./handler -o json";
 
 /// Pause between attempts to open another session.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -36,13 +53,51 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Time for running jobs to end after a signal, and for the cluster to accept their results.
 const STOP_TIMEOUT: Duration = Duration::from_secs(7);
 
+/// Capability with which a worker tells the module how many jobs it runs at a time.
+pub(crate) const SLOTS_CAPABILITY: &str = "work-slots";
+
+#[derive(Debug, Args)]
+pub(crate) struct WorkArgs {
+    /// Kind of job that this worker accepts; can be repeated with other names
+    #[arg(long = "capability", value_name = "NAME=VERSION", required = true)]
+    #[arg(value_parser = parse_capability)]
+    capabilities: Vec<Capability>,
+    /// Command that runs each job, with `sh -c`
+    #[arg(long, value_name = "CMD")]
+    exec: Option<String>,
+    /// Number of jobs that run at the same time, 1 to 32
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=32))]
+    jobs: u32,
+    /// Time without contact after which other workers get the jobs
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_timeout)]
+    session_timeout: Duration,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Capability {
+    name: String,
+    version: String,
+}
+
+fn parse_capability(text: &str) -> Result<Capability, String> {
+    let (name, version) = text.split_once('=').ok_or("expected NAME=VERSION, such as resize=v1")?;
+    if !(1..=128).contains(&name.len()) || !(1..=64).contains(&version.len()) {
+        return Err("a name must have 1 to 128 bytes, and a version 1 to 64".to_owned());
+    }
+    if name == SLOTS_CAPABILITY {
+        return Err(format!("{SLOTS_CAPABILITY} is reserved; use --jobs instead"));
+    }
+    Ok(Capability { name: name.to_owned(), version: version.to_owned() })
+}
+
 enum SessionEnd {
     Signal(Exit),
     /// The cluster ended the session.
     Lost,
 }
 
-pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
     check_capabilities(args)?;
     let mut signals = Signals::new()?;
     let checked_session = async {
@@ -77,7 +132,7 @@ pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result<Exit, B
     }
 }
 
-fn check_capabilities(args: &WorkArgs) -> Result<(), Box<CliError>> {
+fn check_capabilities(args: &WorkArgs) -> Result<()> {
     let mut names = BTreeSet::new();
     for Capability { name, .. } in &args.capabilities {
         if !names.insert(name) {
@@ -88,7 +143,7 @@ fn check_capabilities(args: &WorkArgs) -> Result<(), Box<CliError>> {
     Ok(())
 }
 
-async fn open_session(args: &WorkArgs, options: &GlobalArgs) -> Result<Session, Box<CliError>> {
+async fn open_session(args: &WorkArgs, options: &GlobalArgs) -> Result<Session> {
     let deadline = Instant::now() + options.timeout;
     let topology = discover(options, deadline).await?;
     Session::open(options, &topology, deadline, |mut builder| {
@@ -114,7 +169,7 @@ async fn reopen_session(args: &WorkArgs, options: &GlobalArgs) -> Session {
 }
 
 /// Checks that the active module takes the reports of a worker. Otherwise, the worker would wait for ever.
-async fn check_module(options: &GlobalArgs) -> Result<(), Box<CliError>> {
+async fn check_module(options: &GlobalArgs) -> Result<()> {
     let deadline = Instant::now() + options.timeout;
     let topology = discover_members(options, deadline).await?;
     let schema = match active_schema(&topology, deadline).await {
@@ -145,7 +200,7 @@ async fn run_jobs(
     args: &WorkArgs,
     options: &GlobalArgs,
     signals: &mut Signals,
-) -> Result<SessionEnd, Box<CliError>> {
+) -> Result<SessionEnd> {
     let mut requests = client.requests().expect("this is the only receiver");
     let mut state = client.state();
     let (stop, stopped) = watch::channel(());
@@ -182,7 +237,7 @@ async fn run_jobs(
 }
 
 /// Returns the next job, or `None` when the session has ended.
-async fn next_job(requests: &mut ServerRequests) -> Result<Option<Job>, Box<CliError>> {
+async fn next_job(requests: &mut ServerRequests) -> Result<Option<Job>> {
     let Some(request) = requests.next().await else {
         return Ok(None);
     };
@@ -191,10 +246,7 @@ async fn next_job(requests: &mut ServerRequests) -> Result<Option<Job>, Box<CliE
     Ok(Some(job))
 }
 
-fn print_report(
-    report: Result<Result<JobReport, Box<CliError>>, JoinError>,
-    options: &GlobalArgs,
-) -> Result<(), Box<CliError>> {
+fn print_report(report: Result<Result<JobReport>, JoinError>, options: &GlobalArgs) -> Result<()> {
     let report =
         report.map_err(|error| CliError::host(format!("the task of a job: {error}")))??;
     match report.outcome {

@@ -9,6 +9,7 @@ use clap::{ArgAction, CommandFactory as _};
 use quorate_node::admin::ErrorBody;
 
 use super::*;
+use crate::command_line::{Cli, Command};
 use crate::commands::explain;
 
 macro_rules! golden {
@@ -114,7 +115,7 @@ async fn old_skip_without_a_directory_is_refused_with_the_new_command() {
 fn refusal_of_something_unknown_says_that_the_node_is_too_old() {
     let slug = |code: &str, message: &str| {
         let (code, message) = (code.to_owned(), message.to_owned());
-        Box::<CliError>::from(ErrorBody { code, message, hint: None, leader: None }).slug()
+        CliError::from(ErrorBody { code, message, hint: None, leader: None }).slug()
     };
     assert_eq!(slug("not-found", "no such path"), Slug::NodeTooOld);
     assert_eq!(slug("invalid-request", "unknown field `later`, expected `set`"), Slug::NodeTooOld);

@@ -11,11 +11,14 @@ use quorate_zmtp::curve::SecretKey;
 
 use super::authority::{Authority, generate_key};
 use crate::client::identity::read_tls;
-use crate::error::{CliError, Slug};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
 use crate::terminal::input::read_text;
-use crate::terminal::output::Exit;
 
 const CLIENTS_HEADER: &str = "# A client for each line: name, public key, and what it may send.\n";
+
+/// Name of the first operator.
+pub(crate) const FIRST_OPERATOR: &str = "admin";
 
 /// Keys of a client, as a ZeroMQ socket needs them.
 #[derive(Debug, serde::Serialize)]
@@ -34,7 +37,7 @@ pub(crate) struct ClusterFolder {
 
 impl ClusterFolder {
     /// Creates the folder with the keys of a new cluster, but without nodes, operators and clients.
-    pub(crate) fn create(path: &Path) -> Result<Self, Box<CliError>> {
+    pub(crate) fn create(path: &Path) -> Result<Self> {
         create_folder(path)?;
         let key = generate_key()?;
         let authority = Authority::from_key(&key)?;
@@ -47,7 +50,7 @@ impl ClusterFolder {
         Ok(Self { path: path.to_owned(), authority })
     }
 
-    pub(crate) fn open(path: &Path) -> Result<Self, Box<CliError>> {
+    pub(crate) fn open(path: &Path) -> Result<Self> {
         let file = path.join("ca.key");
         let key = read_text(&file, FILE_BYTES_MAX)
             .map_err(|error| error.hint("name the folder that `quorate identity new` has made"))?;
@@ -58,12 +61,7 @@ impl ClusterFolder {
 
     /// Creates the folder of a node, with its identity and perhaps its configuration. Returns the
     /// folder.
-    pub(crate) fn add_node(
-        &self,
-        id: u64,
-        host: &str,
-        config: Option<&str>,
-    ) -> Result<PathBuf, Box<CliError>> {
+    pub(crate) fn add_node(&self, id: u64, host: &str, config: Option<&str>) -> Result<PathBuf> {
         let folder = self.path.join(node_name(id));
         self.create_certified(&folder, &node_names(id, host))?;
         self.copy(&[CURVE_KEYS, CLIENTS], &folder)?;
@@ -73,7 +71,7 @@ impl ClusterFolder {
         Ok(folder)
     }
 
-    pub(crate) fn add_operator(&self, name: &str, is_viewer: bool) -> Result<(), Box<CliError>> {
+    pub(crate) fn add_operator(&self, name: &str, is_viewer: bool) -> Result<()> {
         let folder = self.path.join(name);
         let role = if is_viewer { "viewer" } else { "admin" };
         self.check_new_client(name)?;
@@ -81,11 +79,7 @@ impl ClusterFolder {
         self.add_client_key(name, is_viewer).map(drop)
     }
 
-    pub(crate) fn add_client(
-        &self,
-        name: &str,
-        is_query_only: bool,
-    ) -> Result<ClientKeys, Box<CliError>> {
+    pub(crate) fn add_client(&self, name: &str, is_query_only: bool) -> Result<ClientKeys> {
         self.check_new_client(name)?;
         create_folder(&self.path.join(name))?;
         self.add_client_key(name, is_query_only)
@@ -93,7 +87,7 @@ impl ClusterFolder {
 
     /// Deletes a client or operator from the list of each node. Its folder stays, so that nobody
     /// else gets the name.
-    pub(crate) fn remove_client(&self, name: &str) -> Result<(), Box<CliError>> {
+    pub(crate) fn remove_client(&self, name: &str) -> Result<()> {
         if !self.has_client(name)? {
             let text = format!("{} has no {name}", self.path.join(CLIENTS).display());
             return Err(CliError::input(text).hint("the file lists all clients and operators"));
@@ -105,7 +99,7 @@ impl ClusterFolder {
     }
 
     /// Returns the listed operators who may change the cluster, as far as their folders are here.
-    pub(crate) fn administrators(&self) -> Result<Vec<String>, Box<CliError>> {
+    pub(crate) fn administrators(&self) -> Result<Vec<String>> {
         let clients = read_text(&self.path.join(CLIENTS), FILE_BYTES_MAX)?;
         let is_administrator = |name: &&str| {
             let tls = read_tls(&self.path.join(name));
@@ -116,20 +110,20 @@ impl ClusterFolder {
     }
 
     /// Returns true if the operator whose identity is in `folder` trusts an authority of this cluster.
-    pub(crate) fn is_trusted_by(&self, folder: &Path) -> Result<bool, Box<CliError>> {
+    pub(crate) fn is_trusted_by(&self, folder: &Path) -> Result<bool> {
         let authorities = |folder: &Path| {
             let text = read_text(&folder.join(AUTHORITIES), FILE_BYTES_MAX)?;
             let text: String = text.split_whitespace().collect();
             let blocks = text.split("-----BEGINCERTIFICATE-----").skip(1);
             let bodies = blocks.filter_map(|block| Some(block.split_once('-')?.0.to_owned()));
-            Ok::<Vec<String>, Box<CliError>>(bodies.collect())
+            Ok::<Vec<String>>(bodies.collect())
         };
         let trusted = authorities(folder)?;
         Ok(authorities(&self.path)?.iter().any(|own| trusted.contains(own)))
     }
 
     /// Signs new certificates for all folders that have one. Returns their names.
-    pub(crate) fn renew(&self) -> Result<Vec<String>, Box<CliError>> {
+    pub(crate) fn renew(&self) -> Result<Vec<String>> {
         let mut renewed = Vec::new();
         for folder in self.folders()? {
             let Some(name) = folder.file_name().and_then(|name| name.to_str()) else { continue };
@@ -148,7 +142,7 @@ impl ClusterFolder {
     }
 
     /// Creates a folder with a certificate.
-    fn create_certified(&self, folder: &Path, names: &[String]) -> Result<(), Box<CliError>> {
+    fn create_certified(&self, folder: &Path, names: &[String]) -> Result<()> {
         create_folder(folder)?;
         let key = generate_key()?;
         create_file(&folder.join(KEY), &key)?;
@@ -157,7 +151,7 @@ impl ClusterFolder {
     }
 
     /// Writes the CURVE keys of a client into its folder, and allows it to connect.
-    fn add_client_key(&self, name: &str, is_query_only: bool) -> Result<ClientKeys, Box<CliError>> {
+    fn add_client_key(&self, name: &str, is_query_only: bool) -> Result<ClientKeys> {
         let key = SecretKey::generate();
         let folder = self.path.join(name);
         create_file(&folder.join(CURVE_KEYS), &format!("{key}\n"))?;
@@ -177,20 +171,20 @@ impl ClusterFolder {
         })
     }
 
-    fn check_new_client(&self, name: &str) -> Result<(), Box<CliError>> {
+    fn check_new_client(&self, name: &str) -> Result<()> {
         if self.has_client(name)? {
             return Err(exists(&format!("{name} in {}", self.path.join(CLIENTS).display())));
         }
         Ok(())
     }
 
-    fn has_client(&self, name: &str) -> Result<bool, Box<CliError>> {
+    fn has_client(&self, name: &str) -> Result<bool> {
         let clients = read_text(&self.path.join(CLIENTS), FILE_BYTES_MAX)?;
         Ok(clients.lines().any(|line| client_name(line) == Some(name)))
     }
 
     /// Changes the list of clients, and the copy of each node.
-    fn edit_clients(&self, edit: impl Fn(&str) -> String) -> Result<(), Box<CliError>> {
+    fn edit_clients(&self, edit: impl Fn(&str) -> String) -> Result<()> {
         let folders = self.folders()?;
         for folder in std::iter::once(&self.path).chain(&folders) {
             let clients = folder.join(CLIENTS);
@@ -201,7 +195,7 @@ impl ClusterFolder {
         Ok(())
     }
 
-    fn copy(&self, files: &[&str], folder: &Path) -> Result<(), Box<CliError>> {
+    fn copy(&self, files: &[&str], folder: &Path) -> Result<()> {
         for file in files {
             create_file(&folder.join(file), &read_text(&self.path.join(file), FILE_BYTES_MAX)?)?;
         }
@@ -209,7 +203,7 @@ impl ClusterFolder {
     }
 
     /// Returns the folders of nodes, operators and clients, sorted by name.
-    fn folders(&self) -> Result<Vec<PathBuf>, Box<CliError>> {
+    fn folders(&self) -> Result<Vec<PathBuf>> {
         let error = |error: io::Error| file_error("read", &self.path, &error);
         let mut folders = Vec::new();
         for entry in fs::read_dir(&self.path).map_err(error)? {
@@ -228,20 +222,20 @@ fn client_name(line: &str) -> Option<&str> {
     line.split_whitespace().next().filter(|name| !name.starts_with('#'))
 }
 
-fn create_folder(path: &Path) -> Result<(), Box<CliError>> {
+fn create_folder(path: &Path) -> Result<()> {
     let created = DirBuilder::new().mode(0o700).create(path);
     created.map_err(|error| file_error("create", path, &error))
 }
 
 /// Writes a new file that only its owner can read.
-fn create_file(path: &Path, text: &str) -> Result<(), Box<CliError>> {
+fn create_file(path: &Path, text: &str) -> Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let mut file = file.map_err(|error| file_error("create", path, &error))?;
     file.write_all(text.as_bytes()).map_err(|error| file_error("write", path, &error))
 }
 
 /// Replaces a file in one step.
-fn replace_file(path: &Path, text: &str) -> Result<(), Box<CliError>> {
+fn replace_file(path: &Path, text: &str) -> Result<()> {
     let folder = path.parent().unwrap_or(path);
     let replace = || {
         let mut file = tempfile::NamedTempFile::new_in(folder)?;
@@ -252,19 +246,19 @@ fn replace_file(path: &Path, text: &str) -> Result<(), Box<CliError>> {
     replace().map_err(|error| file_error("write", path, &error))
 }
 
-fn file_error(action: &str, path: &Path, error: &io::Error) -> Box<CliError> {
+fn file_error(action: &str, path: &Path, error: &io::Error) -> CliError {
     match error.kind() {
         io::ErrorKind::AlreadyExists => exists(&path.display().to_string()),
         _ => CliError::host(format!("cannot {action} {}: {error}", path.display())),
     }
 }
 
-fn exists(name: &str) -> Box<CliError> {
+fn exists(name: &str) -> CliError {
     CliError::new(Exit::REFUSED, Slug::IdentityExists, format!("{name} exists already"))
         .hint("keys are never replaced; use another name")
 }
 
-impl From<rcgen::Error> for Box<CliError> {
+impl From<rcgen::Error> for CliError {
     fn from(error: rcgen::Error) -> Self {
         CliError::host(format!("cannot make a certificate: {error}"))
     }

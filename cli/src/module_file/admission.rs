@@ -8,13 +8,12 @@ use quorate_core::module::{Manifest, ModuleHash, ModuleRejection};
 use quorate_core::records::NotActivated;
 use quorate_core::stored_modules::hash_of;
 use quorate_sim::{Checks, Sim, StartError};
+use serde::Serialize;
 
-use crate::error::{CliError, Slug};
-use crate::terminal::input::read_file;
-use crate::terminal::output::Exit;
-
-/// Twice the length that any cluster accepts.
-const MODULE_BYTES_MAX: u64 = 64 << 20;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
 
 /// A module that a node would activate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,12 +27,8 @@ pub(crate) struct AdmittedModule {
     pub(crate) init_keys: usize,
 }
 
-pub(crate) fn read_module(file: &Path) -> Result<Vec<u8>, Box<CliError>> {
-    read_file(file, MODULE_BYTES_MAX)
-}
-
 /// Checks the module `code`. Error messages contain the name of its file.
-pub(crate) fn admit(file: &Path, code: &[u8]) -> Result<AdmittedModule, Box<CliError>> {
+pub(crate) fn admit(file: &Path, code: &[u8]) -> Result<AdmittedModule> {
     let checks = Checks { twice: false, snapshots: false, codec: false };
     let sim = Sim::builder().checks(checks).code(code).map_err(|error| match error {
         StartError::NotActivated { why, text, .. } if matches!(*why, NotActivated::Failed(_)) => {
@@ -56,7 +51,7 @@ pub(crate) fn admit(file: &Path, code: &[u8]) -> Result<AdmittedModule, Box<CliE
 }
 
 /// Converts an error of the simulator that activates a module.
-pub(crate) fn start_error(file: &Path, error: StartError) -> Box<CliError> {
+pub(crate) fn start_error(file: &Path, error: StartError) -> CliError {
     match error {
         StartError::NotActivated { slug, text, why } => {
             let file = file.display();
@@ -72,7 +67,7 @@ pub(crate) fn start_error(file: &Path, error: StartError) -> Box<CliError> {
 }
 
 /// Returns the error for a module that breaks the admission rule `code`.
-pub(crate) fn rejected(code: &str, text: impl Display) -> Box<CliError> {
+pub(crate) fn rejected(code: &str, text: impl Display) -> CliError {
     let text = format!("{text} ({code})");
     let hint = if text.contains("__wbindgen") {
         "a dependency needs a browser, perhaps for time or random numbers, which the module's\n\
@@ -102,5 +97,55 @@ pub(crate) fn hint(code: &str) -> &'static str {
             "build.rs passes these sizes to the linker; copy it from a crate of `quorate new`"
         }
         _ => "docs/module-abi.md lists the rules for modules",
+    }
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct AdmittedOutput<'a> {
+    path: String,
+    name: &'a str,
+    version: &'a str,
+    bytes: usize,
+    sha256: String,
+    state_version: u32,
+    migrates_from: &'a [u32],
+    migrates_down_to: &'a [u32],
+    codec: &'a str,
+    init_fuel: u64,
+    init_keys: usize,
+}
+
+pub(crate) fn print_module(file: &Path, module: &AdmittedModule, options: &GlobalArgs) -> Result {
+    let Manifest { name, version, state_version, migrates_from, migrates_down_to, codec, .. } =
+        &module.manifest;
+    let output = AdmittedOutput {
+        path: file.display().to_string(),
+        name,
+        version,
+        bytes: module.bytes,
+        sha256: module.hash.to_string(),
+        state_version: *state_version,
+        migrates_from,
+        migrates_down_to,
+        codec,
+        init_fuel: module.init_fuel,
+        init_keys: module.init_keys,
+    };
+    print_result(&output, AdmittedOutput::text, options)
+}
+
+impl AdmittedOutput<'_> {
+    fn text(&self) -> String {
+        let Self { path, name, version, bytes, sha256, state_version, .. } = self;
+        let Self { init_fuel, init_keys, .. } = self;
+        format!(
+            "{path}: admitted\n  \
+             module         {name} {version}\n  \
+             size           {bytes} bytes\n  \
+             sha256         {sha256}\n  \
+             state version  {state_version}\n  \
+             init           {init_fuel} fuel, {init_keys} keys written"
+        )
     }
 }

@@ -9,11 +9,10 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
-use crate::args::GlobalArgs;
-use crate::client::http::{self, NodeError};
 use crate::client::topology::DiscoveredTopology;
-use crate::error::CliError;
-use crate::terminal::output::{Exit, print_result};
+use crate::error::{CliError, Result};
+use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
 
 /// Similarity from which a name may be a misspelling of another one.
 const SIMILARITY_MIN: f64 = 0.7;
@@ -75,12 +74,8 @@ pub(crate) fn begin_with_name(arguments: &[String]) -> bool {
 pub(crate) async fn active_schema(
     topology: &DiscoveredTopology,
     deadline: Instant,
-) -> Result<Schema, Box<CliError>> {
-    let get = async |admin: &str, deadline| {
-        let schema = http::get_bytes(admin, "/v1/modules/active/schema", deadline).await;
-        schema.map_err(NodeError::from)
-    };
-    let json = http::first_answer(&topology.admins(), deadline, http::ADMIN_HINT, get).await?;
+) -> Result<Schema> {
+    let json = topology.request(deadline, async |admin| admin.module_schema(None).await).await?;
     Schema::parse(&json).map_err(|error| CliError::host(error.to_string()))
 }
 
@@ -99,11 +94,7 @@ struct OperationOutput<'a> {
 }
 
 /// Prints the commands or queries of a module.
-pub(crate) fn list(
-    schema: &Schema,
-    kind: CallKind,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+pub(crate) fn list(schema: &Schema, kind: CallKind, options: &GlobalArgs) -> Result {
     let operations = schema.operations(kind.payload(schema));
     let output = OperationsOutput {
         module: &schema.name,
@@ -222,7 +213,7 @@ pub(crate) fn to_json(
     schema: &Schema,
     kind: CallKind,
     arguments: &[String],
-) -> Result<Box<RawValue>, Box<CliError>> {
+) -> Result<Box<RawValue>> {
     let (name, values) = arguments.split_first().expect("the caller has seen the name");
     let operations = schema.operations(kind.payload(schema));
     let Some(operation) = operations.iter().find(|operation| operation.name == name) else {

@@ -2,13 +2,13 @@
 
 use std::io::{self, BufRead, IsTerminal as _, Write as _};
 
-use crate::args::GlobalArgs;
-use crate::error::{CliError, Slug};
-use crate::terminal::output::Exit;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
 
 /// Asks the user to confirm an action, unless `--yes` was given. `action` is a clause, such as
 /// "this deletes the data of kv".
-pub(crate) fn confirm(action: &str, options: &GlobalArgs) -> Result<(), Box<CliError>> {
+pub(crate) fn confirm(action: &str, options: &GlobalArgs) -> Result<()> {
     if options.yes {
         return Ok(());
     }

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use quorate_node::config::Size;
 
-use crate::error::CliError;
+use crate::error::{CliError, Result};
 
 /// Reads a file of at most `bytes_max` bytes, or standard input if `path` is `-`.
-pub(crate) fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Box<CliError>> {
+pub(crate) fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let read = open(path).and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes));
     let name = name(path);
@@ -22,12 +22,12 @@ pub(crate) fn read_file(path: &Path, bytes_max: u64) -> Result<Vec<u8>, Box<CliE
 }
 
 /// Reads like [`read_file`], a text as any editor saves it. Refuses bytes that are not UTF-8.
-pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, Box<CliError>> {
+pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
     decode(path, &read_file(path, bytes_max)?)
 }
 
 /// Decodes the bytes of the text file at `path`.
-pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<String, Box<CliError>> {
+pub(crate) fn decode(path: &Path, bytes: &[u8]) -> Result<String> {
     quorate_protocol::text::decode(bytes).map_err(|problem| {
         CliError::input(format!("{} is {problem}", name(path))).hint("save the file as UTF-8")
     })

@@ -6,70 +6,14 @@ use comfy_table::{Table, presets};
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
-use crate::args::{Format, GlobalArgs};
-use crate::error::CliError;
-
-/// Exit code of the process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Exit(pub(crate) u8);
-
-impl Exit {
-    pub(crate) const OK: Self = Self(0);
-    /// The cluster refused, and nothing changed.
-    pub(crate) const REFUSED: Self = Self(1);
-    /// A mistake on the command line or in the configuration.
-    pub(crate) const USAGE: Self = Self(2);
-    /// No node was reached.
-    pub(crate) const UNREACHABLE: Self = Self(3);
-    /// The deadline passed after a command was sent.
-    pub(crate) const UNKNOWN: Self = Self(4);
-    /// The cluster has a problem.
-    pub(crate) const UNHEALTHY: Self = Self(5);
-    /// A node would reject the module.
-    pub(crate) const MODULE_REJECTED: Self = Self(6);
-    /// A node would fail the same way at every start, until an operator acts. This is `EX_CONFIG`
-    /// of sysexits.h. `packaging/quorate.service` does not restart a node that exits with it.
-    pub(crate) const NEEDS_OPERATOR: Self = Self(78);
-    /// Ended by a closed terminal, as shells report it.
-    pub(crate) const HUNG_UP: Self = Self(129);
-    /// Ended by Ctrl-C, as shells report it.
-    pub(crate) const INTERRUPTED: Self = Self(130);
-    /// Ended by SIGQUIT, as shells report it.
-    pub(crate) const QUIT: Self = Self(131);
-    /// Ended by SIGTERM, as shells report it.
-    pub(crate) const TERMINATED: Self = Self(143);
-}
-
-/// Escapes control characters as in JSON, except line ends and tabs. Characters that change the
-/// direction of text are escaped too. The text may come from other users, and must not control the
-/// terminal.
-pub(crate) fn escape_controls(text: &str) -> String {
-    escape(text, |char| matches!(char, '\n' | '\t'))
-}
-
-/// Escapes like [`escape_controls`], and also line ends and tabs.
-pub(crate) fn one_line(text: &str) -> String {
-    escape(text, |_| false)
-}
-
-fn escape(text: &str, is_kept: fn(char) -> bool) -> String {
-    let changes_direction = |char| matches!(char, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let mut escaped = String::with_capacity(text.len());
-    for char in text.chars() {
-        match char {
-            char if is_kept(char) || !(char.is_control() || changes_direction(char)) => {
-                escaped.push(char)
-            }
-            '\n' => escaped.push_str("\\n"),
-            char => escaped.push_str(&format!("\\u{:04x}", u32::from(char))),
-        }
-    }
-    escaped
-}
+use super::escape::escape_controls;
+use crate::error::{CliError, Result};
+use crate::exit_code::Exit;
+use crate::options::{Format, GlobalArgs};
 
 /// Writes `text` and a line end to standard output. If nobody reads the output any more, the
 /// returned error ends the command without a message.
-pub(crate) fn print(text: &str) -> Result<(), Box<CliError>> {
+pub(crate) fn print(text: &str) -> Result<()> {
     let mut stdout = io::stdout().lock();
     writeln!(stdout, "{}", escape_controls(text.trim_end_matches('\n')))
         .and_then(|()| stdout.flush())
@@ -80,7 +24,7 @@ pub(crate) fn print(text: &str) -> Result<(), Box<CliError>> {
 }
 
 /// Writes `value` to standard output, as one line of JSON.
-pub(crate) fn print_json(value: &impl Serialize) -> Result<(), Box<CliError>> {
+pub(crate) fn print_json(value: &impl Serialize) -> Result<()> {
     print(&serde_json::to_string(value).expect("the value can be written as JSON"))
 }
 
@@ -89,7 +33,7 @@ pub(crate) fn print_result<T: Serialize>(
     value: &T,
     text: impl FnOnce(&T) -> String,
     options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+) -> Result {
     match options.output {
         Format::Text => print(&text(value))?,
         Format::Json => print_json(value)?,
@@ -129,17 +73,4 @@ pub(crate) fn log_to_stderr(options: &GlobalArgs) {
         .with_ansi(options.is_colored())
         .with_writer(io::stderr)
         .try_init();
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_cannot_control_the_terminal() {
-        let text = "a\tb\n\u{1b}[2K\u{9b}1G\u{202e}\r";
-        assert_eq!(escape_controls(text), "a\tb\n\\u001b[2K\\u009b1G\\u202e\\u000d");
-        assert_eq!(one_line(text), "a\\u0009b\\n\\u001b[2K\\u009b1G\\u202e\\u000d");
-        assert_eq!(escape_controls("ä 漢 \u{1f600}"), "ä 漢 \u{1f600}");
-    }
 }

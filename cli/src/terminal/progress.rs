@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::args::{Format, GlobalArgs};
+use crate::options::{Format, GlobalArgs};
 
 const TICK: Duration = Duration::from_millis(200);
 

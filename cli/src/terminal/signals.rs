@@ -5,8 +5,8 @@ use std::future::pending;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::error::CliError;
-use crate::terminal::output::Exit;
+use crate::error::{CliError, Result};
+use crate::exit_code::Exit;
 
 /// Receives the signals. While this exists, they do not end the process.
 pub(crate) struct Signals {
@@ -18,7 +18,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    pub(crate) fn new() -> Result<Self, Box<CliError>> {
+    pub(crate) fn new() -> Result<Self> {
         let listen = |kind| {
             signal(kind)
                 .map_err(|error| CliError::host(format!("cannot listen for signals: {error}")))

@@ -1,19 +1,28 @@
 //! `quorate cluster hash`: compares the data of all nodes at one log index, while the cluster runs.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_node::admin::{ConsistencyCheckStatus, ErrorCode, HashAt, Status};
+use quorate_node::admin::{ConsistencyCheckStatus, ConsistencyOutcome, ErrorCode, HashAt};
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::args::GlobalArgs;
-use crate::client::http::{self, RequestError};
+use crate::client::admin_api::AdminClient;
+use crate::client::http::RequestError;
 use crate::client::topology::discover;
-use crate::error::{CliError, Slug};
-use crate::terminal::output::{Exit, print_result};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
+
+pub(crate) const HELP: &str = "\
+Waits for nodes that are behind, up to --timeout. Exit code 5 if two nodes differ, or if a node does
+not answer.
+
+Examples:
+  quorate cluster hash
+  quorate cluster hash --timeout 1m";
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -36,7 +45,7 @@ pub(crate) struct NodeHash {
     consistency_check: Option<ConsistencyCheckStatus>,
 }
 
-pub(crate) async fn run(options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn run(options: &GlobalArgs) -> Result {
     let deadline = Instant::now() + options.timeout;
     let members = discover(options, deadline).await?.topology.members;
     let mut comparison = compare_hashes(&members, deadline).await?;
@@ -47,10 +56,7 @@ pub(crate) async fn run(options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
 
 /// Compares the hashes at the newest index that any node has applied. Nodes keep only recent
 /// hashes: if a node has forgotten this index, compares again at a newer one.
-async fn compare_hashes(
-    members: &[Member],
-    deadline: Instant,
-) -> Result<HashComparison, Box<CliError>> {
+async fn compare_hashes(members: &[Member], deadline: Instant) -> Result<HashComparison> {
     loop {
         let newest = members.iter().map(|member| get_hash(member, None, deadline));
         let newest = join_all(newest).await;
@@ -81,16 +87,7 @@ async fn get_hash(
     index: Option<u64>,
     deadline: Instant,
 ) -> Result<HashAt, RequestError> {
-    let path = match index {
-        Some(index) => {
-            // Leaves time for the node to answer that it is still behind.
-            let left = deadline.saturating_duration_since(Instant::now());
-            let wait = left.saturating_sub(Duration::from_millis(200));
-            format!("/v1/hash?index={index}&wait-ms={}", wait.as_millis())
-        }
-        None => "/v1/hash".to_owned(),
-    };
-    http::get(&member.admin, &path, deadline).await
+    AdminClient::new(&member.admin, deadline).hash(index).await
 }
 
 impl HashComparison {
@@ -113,10 +110,11 @@ impl HashComparison {
     async fn add_consistency_checks(&mut self, members: &[Member], deadline: Instant) {
         let statuses = members
             .iter()
-            .map(async |member| http::get::<Status>(&member.admin, "/v1/status", deadline).await);
+            .map(async |member| AdminClient::new(&member.admin, deadline).status().await);
         for (node, status) in self.nodes.iter_mut().zip(join_all(statuses).await) {
             let check = status.ok().and_then(|status| status.consistency_check);
-            node.consistency_check = check.filter(|check| check.outcome != "agrees");
+            node.consistency_check =
+                check.filter(|check| check.outcome != ConsistencyOutcome::Agrees);
         }
         self.equal &= self.nodes.iter().all(|node| node.consistency_check.is_none());
     }
@@ -125,8 +123,8 @@ impl HashComparison {
     fn failed_checks(&self) -> Vec<String> {
         let lines = self.nodes.iter().filter_map(|node| {
             let ConsistencyCheckStatus { index, outcome } = node.consistency_check.as_ref()?;
-            let result = match outcome.as_str() {
-                "differs" => "has other data on disk than a majority",
+            let result = match outcome {
+                ConsistencyOutcome::Differs => "has other data on disk than a majority",
                 _ => "found different data on disk, and no majority with equal data,",
             };
             Some(format!("node {} {result} at entry {index}", node.node_id))
@@ -148,7 +146,7 @@ impl HashComparison {
         text
     }
 
-    fn verdict(&self) -> Result<Exit, Box<CliError>> {
+    fn verdict(&self) -> Result {
         let unhealthy =
             |slug, text, hint: &str| Err(CliError::new(Exit::UNHEALTHY, slug, text).hint(hint));
         let hashes: BTreeSet<_> = self.nodes.iter().filter_map(|node| node.hash.as_ref()).collect();

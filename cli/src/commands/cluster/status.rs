@@ -2,17 +2,28 @@
 
 use std::time::Duration;
 
-use quorate_node::admin::{LAG_MAX, MemberInfo, MemberStatus, Role, Status};
+use quorate_node::admin::{ConsistencyOutcome, LAG_MAX, MemberInfo, MemberStatus, Role, Status};
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::args::GlobalArgs;
-use crate::client::http::{self, RequestError};
+use crate::client::admin_api::AdminClient;
+use crate::client::http::RequestError;
 use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
 use crate::client::survey::{Survey, SurveyedNode};
-use crate::error::{CliError, Slug};
-use crate::terminal::output::{Exit, format_table, print_result};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
+use crate::terminal::output::{format_table, print_result};
+
+pub(crate) const HELP: &str = "\
+Asks all endpoints and all members. Exit code 5 if there is a problem, such as no leader, a node that
+does not answer or still copies the data, or nodes of different clusters. A role with `?` means that
+the node has lost contact.
+
+Examples:
+  quorate cluster status
+  quorate cluster status -o json";
 
 /// Time for the leader to list the members.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,7 +66,7 @@ enum NodeStatus {
     },
 }
 
-pub(crate) async fn run(options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn run(options: &GlobalArgs) -> Result {
     let report = ClusterReport::ask(options, Instant::now() + options.timeout).await?;
     print_result(&report, ClusterReport::text, options)?;
     if report.healthy {
@@ -67,10 +78,7 @@ pub(crate) async fn run(options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
 }
 
 impl ClusterReport {
-    pub(crate) async fn ask(
-        options: &GlobalArgs,
-        deadline: Instant,
-    ) -> Result<Self, Box<CliError>> {
+    pub(crate) async fn ask(options: &GlobalArgs, deadline: Instant) -> Result<Self> {
         let survey = Survey::take(options, deadline).await?;
         // If all nodes refuse the operator, nothing is known about the cluster.
         let refusal = survey.nodes.iter().find_map(|node| match &node.status {
@@ -86,7 +94,7 @@ impl ClusterReport {
         };
         let deadline = Instant::now() + MEMBERS_TIMEOUT;
         let mut leader = LeaderClient::new(options, deadline).at(leader.admin.clone());
-        let get = async |admin: String, deadline| http::get(&admin, "/v1/members", deadline).await;
+        let get = async |admin: AdminClient| admin.members().await;
         let members = match leader.request(UnconfirmedPolicy::Retry, get).await {
             Err(error) if error.slug() == Slug::NodeTooOld => Ok(Vec::new()),
             members => members,
@@ -223,7 +231,11 @@ fn node_problems(status: &Status) -> Vec<String> {
     } else if let Some(problem) = status.health.as_ref().and_then(|health| health.problem.as_ref())
     {
         problems.push(format!("node {id}: {problem}"));
-    } else if status.consistency_check.as_ref().is_some_and(|check| check.outcome != "agrees") {
+    } else if status
+        .consistency_check
+        .as_ref()
+        .is_some_and(|check| check.outcome != ConsistencyOutcome::Agrees)
+    {
         problems.push(format!("node {id}: the data of the nodes differs"));
     }
     if status.module.is_none() {

@@ -11,7 +11,7 @@ use quorate_toolchain::{GuestToolchain, TARGET, cache_dir, process};
 use rustix::process::{Resource, getrlimit};
 
 use super::Check;
-use crate::commands::serve::ENGINE_HINT;
+use crate::local_node::errors::ENGINE_HINT;
 
 /// File descriptors for the default number of connections, and for files.
 const OPEN_FILES_WANTED: u64 = 10_128;

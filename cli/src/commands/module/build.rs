@@ -7,21 +7,29 @@
 //! return the schema of the payloads. It becomes a section of the first one, which does not contain
 //! the code for that. If only the second build fails, the module has no schema.
 
-use std::fs;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use cargo_metadata::{CrateType, Message, Metadata, MetadataCommand, Package};
+use clap::Args;
 use quorate_toolchain::GuestToolchain;
 
-use super::check::print_module;
-use super::schema;
-use crate::args::GlobalArgs;
-use crate::args::module::ModuleBuildArgs;
-use crate::error::{CliError, Slug};
-use crate::module_file::admission::{admit, read_module};
-use crate::terminal::output::Exit;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::module_file::admission::{admit, print_module};
+use crate::module_file::{read_module, schema, write_atomically};
+use crate::options::GlobalArgs;
+
+pub(crate) const HELP: &str = "\
+Needs cargo. If rustc cannot compile for wasm32-unknown-unknown, rustup adds that target. If rustup
+fails, Debian's compiler is downloaded to the cache directory. The module is written to
+target/NAME.wasm. If a node would reject the module, the exit code is 6.
+
+Examples:
+  quorate module build
+  quorate module build ./mine --offline
+  quorate module build -o json";
 
 /// Target directory of modules, inside cargo's own.
 const TARGET_DIR: &str = "quorate";
@@ -31,7 +39,20 @@ warning: the module is built, but without a schema; the errors above concern onl
   It has no typed clients, and `quorate module deploy` cannot tell whether it breaks clients.
   hint: derive JsonSchema for its payload types, and use the quorate-guest of this release";
 
-pub(crate) fn run(args: &ModuleBuildArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+#[derive(Debug, Args)]
+pub(crate) struct ModuleBuildArgs {
+    /// Directory of the crate
+    #[arg(default_value = ".", value_name = "DIR")]
+    dir: PathBuf,
+    /// Crate to build, if the directory is a workspace
+    #[arg(long, value_name = "NAME")]
+    package: Option<String>,
+    /// Do not download a compiler or crates
+    #[arg(long)]
+    offline: bool,
+}
+
+pub(crate) fn run(args: &ModuleBuildArgs, options: &GlobalArgs) -> Result {
     let metadata = metadata(args)?;
     let package = find_package(&metadata, args)?;
     let toolchain = GuestToolchain::find_or_install(&args.dir, args.offline).map_err(|error| {
@@ -57,7 +78,7 @@ pub(crate) fn run(args: &ModuleBuildArgs, options: &GlobalArgs) -> Result<Exit, 
     print_module(&relative(&file), &module, options)
 }
 
-fn metadata(args: &ModuleBuildArgs) -> Result<Metadata, Box<CliError>> {
+fn metadata(args: &ModuleBuildArgs) -> Result<Metadata> {
     let manifest = args.dir.join("Cargo.toml");
     if !manifest.is_file() {
         let text = format!("there is no crate in {}", args.dir.display());
@@ -83,10 +104,7 @@ fn metadata(args: &ModuleBuildArgs) -> Result<Metadata, Box<CliError>> {
 }
 
 /// Finds the package that `--package` names, or the package of the directory.
-fn find_package<'a>(
-    metadata: &'a Metadata,
-    args: &ModuleBuildArgs,
-) -> Result<&'a Package, Box<CliError>> {
+fn find_package<'a>(metadata: &'a Metadata, args: &ModuleBuildArgs) -> Result<&'a Package> {
     let no_crate = |text: String| CliError::new(Exit::USAGE, Slug::NoModuleCrate, text);
     let packages = metadata.workspace_packages();
     let manifest = args.dir.join("Cargo.toml").canonicalize().ok();
@@ -126,7 +144,7 @@ fn compile(
     package: &Package,
     args: &ModuleBuildArgs,
     feature: Option<&str>,
-) -> Result<PathBuf, Box<CliError>> {
+) -> Result<PathBuf> {
     let root = metadata.workspace_root.as_std_path();
     let target_dir = metadata.target_directory.join(TARGET_DIR);
     let mut cargo =
@@ -175,13 +193,6 @@ fn run_cargo(cargo: &mut Command, package: &Package) -> io::Result<Option<PathBu
     }
     let status = child.wait()?;
     Ok(file.filter(|_| status.success()))
-}
-
-pub(super) fn write_atomically(file: &Path, code: &[u8]) -> Result<(), Box<CliError>> {
-    let incoming = file.with_extension("wasm.incoming");
-    fs::write(&incoming, code)
-        .and_then(|()| fs::rename(&incoming, file))
-        .map_err(|error| CliError::host(format!("cannot write {}: {error}", file.display())))
 }
 
 /// Returns the path relative to the current directory, if the file is below it.

@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_node::admin::{MigrationOutcome, Transition};
 use quorate_node::modules::{
     AnswerDifference, DataCheckReport, DryRunReport, MigrationReport, Mode, ReplayReport,
 };
-use tokio::time::Instant;
 
-use super::list::short_hash;
-use crate::args::GlobalArgs;
-use crate::client::http;
+use super::lookup::short_hash;
+use crate::client::admin_api::AdminClient;
 use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
-use crate::error::{CliError, Slug};
-use crate::terminal::output::{Exit, format_fields, print_result};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
+use crate::terminal::output::{format_fields, print_result};
 
 /// Additional time for the migration and the comparison, which have fixed limits.
 const OTHER_PARTS_TIME: Duration = Duration::from_secs(60);
@@ -27,14 +28,12 @@ pub(super) async fn run(
     argument: &[u8],
     check_time: Duration,
     options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
-    let mode = serde_json::to_value(mode).expect("a mode is a word");
-    let mode = mode.as_str().unwrap_or_default();
-    let (bytes, wait_ms) = (argument.len(), check_time.as_millis());
-    let path = format!("/v1/modules/dry-run?mode={mode}&argument-bytes={bytes}&wait-ms={wait_ms}");
-    let body = Bytes::from([code, argument].concat());
-    let post = async |admin: String, deadline: Instant| {
-        http::post_bytes(&admin, &path, body.clone(), deadline + OTHER_PARTS_TIME).await
+) -> Result {
+    let post = async |admin: AdminClient| {
+        admin
+            .until(admin.deadline + OTHER_PARTS_TIME)
+            .dry_run(code, mode, argument, check_time)
+            .await
     };
     let report = leader.request(UnconfirmedPolicy::Retry, post).await.map_err(|error| {
         match error.slug() {
@@ -54,10 +53,12 @@ pub(super) async fn run(
 
 /// Returns an error if the activation would fail, make data unreadable, or change answers to clients.
 /// An incomplete check of the data is an error too.
-fn problem(report: &DryRunReport) -> Option<Box<CliError>> {
+fn problem(report: &DryRunReport) -> Option<CliError> {
     let migration = report.migration.as_ref();
-    if let Some(failed) = migration.filter(|migration| migration.outcome != "success") {
-        let slug = Slug::of(&failed.outcome).unwrap_or(Slug::ModuleMigrationFailed);
+    if let Some(failed) = migration
+        && let MigrationOutcome::Failed(slug) = &failed.outcome
+    {
+        let slug = Slug::of(slug).unwrap_or(Slug::ModuleMigrationFailed);
         let exit = match slug {
             Slug::ModuleDryRunUnfinished => Exit::REFUSED,
             _ => Exit::MODULE_REJECTED,
@@ -67,8 +68,8 @@ fn problem(report: &DryRunReport) -> Option<Box<CliError>> {
     }
     if let Some(error) = report.data_check.as_ref().and_then(|check| check.error.as_ref()) {
         let text = format!("the new module cannot read the data: {error}");
-        let hint = match &*report.transition {
-            "unchanged" => {
+        let hint = match report.transition {
+            Transition::Unchanged => {
                 "increase STATE_VERSION and write a migration, or give new fields #[serde(default)]"
             }
             _ => "correct the migration, which does not convert all values",
@@ -116,7 +117,7 @@ fn format_report(report: &DryRunReport) -> String {
     ];
     if let Some(migration) = &report.migration {
         add_migration(migration, &mut fields);
-        if migration.outcome == "success" {
+        if migration.outcome == MigrationOutcome::Success {
             add_data_check(report.data_check.as_ref(), &mut fields);
         }
     }
@@ -126,15 +127,15 @@ fn format_report(report: &DryRunReport) -> String {
     format_fields(&fields)
 }
 
-fn describe_transition(transition: &str) -> &str {
+fn describe_transition(transition: &Transition) -> &str {
     match transition {
-        "none" => "none, because the module is already active",
-        "install" => "init function, with empty data",
-        "unchanged" => "none, because the state version stays the same",
-        "migrate" => "migration by the new module",
-        "migrate-down" => "migration back by the active module",
-        "reinstall" => "init function, after the data is DELETED",
-        other => other,
+        Transition::None => "none, because the module is already active",
+        Transition::Install => "init function, with empty data",
+        Transition::Unchanged => "none, because the state version stays the same",
+        Transition::Migrate => "migration by the new module",
+        Transition::MigrateDown => "migration back by the active module",
+        Transition::Reinstall => "init function, after the data is DELETED",
+        Transition::Unknown(other) => other,
     }
 }
 
@@ -238,10 +239,10 @@ mod tests {
             chunks_missing: 3,
             active: Some("cd".repeat(32)),
             active_version: Some("0.1.0".to_owned()),
-            transition: "migrate".to_owned(),
+            transition: Transition::Migrate,
             migration: Some(MigrationReport {
                 as_of: 1207,
-                outcome: "success".to_owned(),
+                outcome: MigrationOutcome::Success,
                 milliseconds: 12.34,
                 fuel: 5_000,
                 fuel_max: 1_000_000_000,
@@ -288,7 +289,7 @@ mod tests {
         let mut failing = report();
         failing.replay = None;
         if let Some(migration) = &mut failing.migration {
-            migration.outcome = "module-migration-failed".to_owned();
+            migration.outcome = MigrationOutcome::Failed("module-migration-failed".to_owned());
         }
         let text = format_report(&report()) + "\n\n" + &format_report(&failing);
         insta::with_settings!({ omit_expression => true }, { insta::assert_snapshot!(text) });

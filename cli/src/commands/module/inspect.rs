@@ -2,18 +2,32 @@
 //! module need not be admissible.
 
 use std::fmt::Write as _;
+use std::path::PathBuf;
 
+use clap::Args;
 use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
 use quorate_core::stored_modules::hash_of;
 use quorate_engine::{Config, Engine, ModuleItem};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::args::GlobalArgs;
-use crate::args::module::ModuleInspectArgs;
-use crate::error::CliError;
-use crate::module_file::admission::{read_module, rejected};
-use crate::terminal::output::{Exit, print_result};
+use crate::error::{CliError, Result};
+use crate::module_file::admission::rejected;
+use crate::module_file::read_module;
+use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
+
+pub(crate) const HELP: &str = "\
+Examples:
+  quorate module inspect target/mine.wasm
+  quorate module inspect target/mine.wasm -o json";
+
+#[derive(Debug, Args)]
+pub(crate) struct ModuleInspectArgs {
+    /// Compiled module
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+}
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -48,7 +62,7 @@ struct ItemOutput {
     ty: String,
 }
 
-pub(crate) fn run(args: &ModuleInspectArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) fn run(args: &ModuleInspectArgs, options: &GlobalArgs) -> Result {
     let path = args.file.display().to_string();
     let code = read_module(&args.file)?;
     let inspection = quorate_engine::inspect(&code)

@@ -2,27 +2,54 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use clap::Args;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use quorate_node::admin::{ModuleLine, ModuleLines, ModuleOverview};
+use quorate_node::admin::ModuleLine;
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::list::{OVERVIEW_PATH, find_module, short_hash};
-use crate::args::module::ModuleLogsArgs;
-use crate::args::{Format, GlobalArgs};
-use crate::client::http::{self, RequestError};
+use super::log_line::format_line;
+use super::lookup::{find_module, short_hash};
+use crate::client::admin_api::{AdminClient, LogFilter};
+use crate::client::http::RequestError;
 use crate::client::topology::discover;
-use crate::error::{CliError, Slug};
-use crate::terminal::output::{Exit, one_line, print, print_json};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::{Format, GlobalArgs, parse_timeout};
+use crate::terminal::output::{print, print_json};
 use crate::terminal::signals::Signals;
+
+pub(crate) const HELP: &str = "\
+Each node keeps its newest lines in memory. All nodes run the same commands, so their lines repeat.
+
+Examples:
+  quorate module logs
+  quorate module logs --follow --since 10m
+  quorate module logs --node 1 --module 3f2a09c1 -o json";
 
 /// With `--follow`: time for which a node waits for another line before it answers.
 const LONG_POLL: Duration = Duration::from_secs(20);
 /// Pause before a node that did not answer is asked again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Args)]
+pub(crate) struct ModuleLogsArgs {
+    /// Print new lines as they come, until Ctrl-C
+    #[arg(short, long)]
+    follow: bool,
+    /// Only lines that are newer than this
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout)]
+    since: Option<Duration>,
+    /// Only this node; can be repeated
+    #[arg(long, value_name = "ID")]
+    node: Vec<u64>,
+    /// Only this module, by version or first digits of the hash
+    #[arg(long, value_name = "VERSION|HASH")]
+    module: Option<String>,
+}
 
 #[derive(Debug, Serialize)]
 struct LineOutput<'a> {
@@ -31,16 +58,13 @@ struct LineOutput<'a> {
     line: &'a ModuleLine,
 }
 
-pub(crate) async fn run(
-    args: &ModuleLogsArgs,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn run(args: &ModuleLogsArgs, options: &GlobalArgs) -> Result {
     let deadline = Instant::now() + options.timeout;
     let topology = discover(options, deadline).await?;
-    let mut path = format!("/v1/modules/log?since-us={}", args.since.map_or(0, time_before_now));
+    let mut filter = LogFilter { since_us: args.since.map_or(0, time_before_now), module: None };
     if let Some(module) = &args.module {
-        let overview: ModuleOverview = topology.get(OVERVIEW_PATH, deadline).await?;
-        path += &format!("&module={}", find_module(&overview, module)?);
+        let overview = topology.request(deadline, async |admin| admin.modules().await).await?;
+        filter.module = Some(find_module(&overview, module)?);
     }
     let members = topology.topology.members.iter();
     let members: Vec<&Member> = members
@@ -50,10 +74,12 @@ pub(crate) async fn run(
         return Err(CliError::input("the cluster has no node with this id"));
     }
     if args.follow {
-        return follow(&members, &path, options).await;
+        return follow(&members, &filter, options).await;
     }
-    let requests = members.iter().map(|member| http::get(&member.admin, &path, deadline));
-    let answers: Vec<Result<ModuleLines, RequestError>> = join_all(requests).await;
+    let requests = members.iter().map(async |member| {
+        AdminClient::new(&member.admin, deadline).module_log(&filter, 0, Duration::ZERO).await
+    });
+    let answers = join_all(requests).await;
     let mut lines = Vec::new();
     let mut silent = Vec::new();
     for (member, answer) in members.iter().zip(answers) {
@@ -76,17 +102,12 @@ pub(crate) async fn run(
 }
 
 /// Prints new lines until Ctrl-C. Asks a node again if it does not answer.
-async fn follow(
-    members: &[&Member],
-    path: &str,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+async fn follow(members: &[&Member], filter: &LogFilter, options: &GlobalArgs) -> Result {
     let mut signals = Signals::new()?;
     let ask = async |member: &Member, after: u64, pause: Duration| {
         sleep(pause).await;
-        let path = format!("{path}&after={after}&wait-ms={}", LONG_POLL.as_millis());
         let deadline = Instant::now() + 2 * LONG_POLL;
-        http::get::<ModuleLines>(&member.admin, &path, deadline).await
+        AdminClient::new(&member.admin, deadline).module_log(filter, after, LONG_POLL).await
     };
     let request = |position: usize, after: u64, pause: Duration| {
         let member = members[position];
@@ -120,7 +141,7 @@ fn time_before_now(duration: Duration) -> u64 {
     time.map_or(0, |time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
 }
 
-fn print_line(node: u64, line: &ModuleLine, options: &GlobalArgs) -> Result<(), Box<CliError>> {
+fn print_line(node: u64, line: &ModuleLine, options: &GlobalArgs) -> Result<()> {
     match options.output {
         Format::Json => print_json(&LineOutput { node: node.to_string(), line }),
         Format::Text => {
@@ -128,31 +149,4 @@ fn print_line(node: u64, line: &ModuleLine, options: &GlobalArgs) -> Result<(), 
             print(&format!("{time} node {node} {module} {}", format_line(line)))
         }
     }
-}
-
-pub(super) fn format_line(line: &ModuleLine) -> String {
-    let known = |field: &Option<String>| field.clone().unwrap_or_else(|| "?".to_owned());
-    let text = one_line(&line.text);
-    match line.kind.as_str() {
-        "log" => format!("{}: {text}", known(&line.level)),
-        "dropped" => format!("{text} lines dropped, because the module logs too much"),
-        "panic" => {
-            let (file, number) = (known(&line.file), line.line.unwrap_or(0));
-            format!("panicked at {file}:{number}: {text}{}", format_operation(line))
-        }
-        _ => {
-            let functions = line.backtrace.iter().map(|function| format!("\n    {function}"));
-            let functions: String = functions.collect();
-            let export = known(&line.export);
-            format!("trapped in {export}: {text}{}{functions}", format_operation(line))
-        }
-    }
-}
-
-/// Formats the log entry of the operation, and its fuel.
-fn format_operation(line: &ModuleLine) -> String {
-    let entry = line.entry.as_ref().map(|entry| format!("entry {entry}"));
-    let fuel = line.fuel.zip(line.fuel_max).map(|(used, max)| format!("{used} of {max} fuel"));
-    let details: Vec<String> = entry.into_iter().chain(fuel).collect();
-    if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) }
 }

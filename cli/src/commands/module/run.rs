@@ -1,19 +1,43 @@
 //! `quorate module run`: tests a module with a script, in the simulator.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::Args;
 use quorate_sim::script::{self, StepReport};
 use quorate_sim::{Sim, SimMachine, Untyped};
 use serde::Serialize;
 
-use crate::args::module::ModuleRunArgs;
-use crate::args::{Format, GlobalArgs};
-use crate::error::{CliError, Slug};
-use crate::module_file::admission::{read_module, start_error};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::module_file::admission::start_error;
+use crate::module_file::read_module;
+use crate::options::{Format, GlobalArgs};
 use crate::terminal::input::read_text;
-use crate::terminal::output::{Exit, log_to_stderr, print, print_json, print_result};
+use crate::terminal::output::{log_to_stderr, print, print_json, print_result};
+
+pub(crate) const HELP: &str = "\
+Runs the module in a simulator with virtual time, every step twice. docs/module-testing.md explains
+the steps of a script. Exit code 1 at the first unexpected result, 6 if a node would reject the
+module.
+
+Examples:
+  quorate module run counter.wasm --script counter.jsonl
+  quorate module run counter.wasm --script - -o json";
 
 const SCRIPT_BYTES_MAX: u64 = 256 << 20;
+
+#[derive(Debug, Args)]
+pub(crate) struct ModuleRunArgs {
+    /// Compiled module
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Script with one JSON object per line; - reads standard input
+    #[arg(long, value_name = "FILE")]
+    script: PathBuf,
+    /// Start with the data of this file from `quorate snapshot save`, and upgrade it to the module
+    #[arg(long, value_name = "FILE")]
+    snapshot: Option<PathBuf>,
+}
 
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -33,7 +57,7 @@ struct ScriptOutput {
     hash: String,
 }
 
-pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result<Exit, Box<CliError>> {
+pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
     log_to_stderr(options);
     let script = read_text(&args.script, SCRIPT_BYTES_MAX)?;
     let code = read_module(&args.file)?;
@@ -58,7 +82,7 @@ pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result<Exit, Bo
         steps: report.steps,
         calls: report.calls.to_string(),
         most_fuel: machine.fuel().most.to_string(),
-        hash: quorate_node::admin::hex(&hash),
+        hash: hex::encode(hash),
     };
     let text = |ScriptOutput { steps, calls, most_fuel, .. }: &ScriptOutput| {
         format!("ok: {steps} steps, {calls} calls, at most {most_fuel} fuel in an operation")
@@ -72,7 +96,7 @@ fn upgraded_snapshot(snapshot: &Path, code: &[u8]) -> Result<SimMachine, quorate
     Ok(machine)
 }
 
-fn print_step(step: &StepReport, format: Format) -> Result<(), Box<CliError>> {
+fn print_step(step: &StepReport, format: Format) -> Result<()> {
     match format {
         Format::Text if step.outcome.is_empty() => Ok(()),
         Format::Text => print(&format!("{:>4} {:11} {}", step.line, step.step, step.outcome)),

@@ -2,18 +2,26 @@
 
 use std::sync::Arc;
 
-use quorate_node::admin::hex;
 use quorate_node::error_chain::ErrorChain;
-use quorate_node::node::fork::{ForkError, Survivor};
+use quorate_node::repair::new_cluster::{ForkError, Survivor};
 use serde::Serialize;
 
-use crate::args::{ConfigSourceArgs, Format, GlobalArgs};
-use crate::commands::config::read;
-use crate::commands::repair::skip::open_data_dir;
-use crate::commands::serve::driver;
-use crate::error::{CliError, Slug};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::local_node::config::{ConfigSourceArgs, read_config};
+use crate::local_node::data_dir::{NEXT_STEPS, open_data_dir};
+use crate::local_node::runtime::driver;
+use crate::options::{Format, GlobalArgs};
 use crate::terminal::confirm::confirm;
-use crate::terminal::output::{Exit, format_fields, print, print_result};
+use crate::terminal::output::{format_fields, print, print_result};
+
+pub(crate) const HELP: &str = "\
+Run it on every node that is left, while the node is stopped. It shows how much data the node has.
+Then confirm it on the node with the newest data. The data of the other nodes cannot be used any
+more, and all sessions end.
+
+Examples:
+  quorate repair quorum --config quorate.toml";
 
 const ADVICE: &str = "
 Compare the end of the log on all nodes that are left. Continue with the node that has the greatest
@@ -21,10 +29,6 @@ term, or the greatest entry if the terms are equal. It keeps its whole log. Comm
 nodes have are gone, even if they were acknowledged.";
 /// With an even number of voters, every majority includes a voter of each half.
 const ADVICE_FOR_EVEN: &str = " If exactly half of the voters are left, no acknowledged\ncommand is lost, because every majority included one of them.";
-
-/// Printed when a new cluster has begun on a stopped node.
-pub(crate) const NEXT_STEPS: &str =
-    "start this node, and then add others: `quorate cluster token` shows how";
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -38,17 +42,14 @@ struct SurvivorOutput {
     committed_index: String,
 }
 
-pub(crate) async fn run(
-    source: &ConfigSourceArgs,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
-    let data_dir = read(source, None)?.config.node.data_dir;
+pub(crate) async fn run(source: &ConfigSourceArgs, options: &GlobalArgs) -> Result {
+    let data_dir = read_config(source, None)?.config.node.data_dir;
     let disk = Arc::new(open_data_dir(&data_dir, Slug::RecoveryRefused)?);
     let survivor = Survivor::inspect(disk, driver()?).await;
     let survivor = survivor.map_err(|error| refused(&error))?;
     let output = SurvivorOutput {
         node_id: survivor.node.to_string(),
-        cluster_id: hex(&survivor.cluster),
+        cluster_id: hex::encode(survivor.cluster),
         voters: survivor.voters.iter().map(u64::to_string).collect(),
         sessions: survivor.sessions,
         last_log_term: survivor.last.term.to_string(),
@@ -84,6 +85,6 @@ impl SurvivorOutput {
     }
 }
 
-fn refused(error: &ForkError) -> Box<CliError> {
+fn refused(error: &ForkError) -> CliError {
     CliError::new(Exit::REFUSED, Slug::RecoveryRefused, ErrorChain(error).to_string())
 }

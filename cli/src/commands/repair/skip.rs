@@ -1,27 +1,48 @@
 //! `quorate repair skip`: makes a stopped node skip an operation at which it panics.
 
 use std::error::Error;
-use std::io;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use clap::Args;
 use quorate_core::apply::{Skip, SkipScope};
 use quorate_core::entry::{CommandHeader, Operation};
-use quorate_node::admin::hex;
 use quorate_node::error_chain::ErrorChain;
-use quorate_node::node::repair::SkippableOperation;
-use quorate_storage::file_disk::FileDisk;
-use quorate_storage::log;
+use quorate_node::repair::skip::SkippableOperation;
 use serde::Serialize;
 
-use crate::args::{Format, GlobalArgs, RepairSkipArgs};
-use crate::commands::serve::driver;
-use crate::error::{CliError, Slug};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::local_node::data_dir::open_data_dir;
+use crate::local_node::runtime::driver;
+use crate::options::{Format, GlobalArgs};
 use crate::terminal::confirm::confirm;
-use crate::terminal::output::{Exit, print, print_result};
+use crate::terminal::output::{print, print_result};
+
+pub(crate) const HELP: &str = "\
+A node that panics at an operation exits, and its last message contains this command. Run it on
+every node that stopped there: nodes that skip different operations have different data. The nodes
+then apply the operation without the module. The client of a skipped command gets the trap `skipped`.
+
+Examples:
+  quorate repair skip --data-dir /var/lib/quorate 1207 3";
 
 /// Longest description of an operation, in characters.
 const DESCRIPTION_CHARS_MAX: usize = 200;
+
+#[derive(Debug, Args)]
+pub(crate) struct RepairSkipArgs {
+    /// Data directory of the node, which must not run
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: PathBuf,
+    /// Index of the log entry
+    pub(crate) index: u64,
+    /// Position of the operation in the entry, from 0
+    pub(crate) position: u32,
+    /// Also skip the part that runs without the module; only if the node still panics
+    #[arg(long)]
+    pub(crate) whole: bool,
+}
 
 /// The operation to skip. All fields must be the same on every node.
 #[derive(Debug, Serialize)]
@@ -33,10 +54,7 @@ struct SkipOutput {
     entry_hash: String,
 }
 
-pub(crate) async fn run(
-    args: &RepairSkipArgs,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn run(args: &RepairSkipArgs, options: &GlobalArgs) -> Result {
     let RepairSkipArgs { data_dir, index, position, whole } = args;
     let disk = open_data_dir(data_dir, Slug::SkipRefused)?;
     let scope = if *whole { SkipScope::Operation } else { SkipScope::Module };
@@ -47,7 +65,7 @@ pub(crate) async fn run(
         index: index.to_string(),
         position: *position,
         operation: describe(&found.operation),
-        entry_hash: hex(&found.entry_hash),
+        entry_hash: hex::encode(found.entry_hash),
     };
     let text = |SkipOutput { index, position, operation, entry_hash }: &SkipOutput| {
         format!("operation {index}:{position}  {operation}\nentry hash {entry_hash}")
@@ -63,22 +81,7 @@ pub(crate) async fn run(
     Ok(Exit::OK)
 }
 
-/// Opens the data directory of a stopped node. Errors have the slug `refused`.
-pub(super) fn open_data_dir(data_dir: &Path, refused: Slug) -> Result<FileDisk, Box<CliError>> {
-    let unusable = |error: io::Error| {
-        CliError::new(Exit::REFUSED, refused, error.to_string())
-            .hint("stop the node first, and run this command as the user of the node")
-    };
-    // `FileDisk::open` would create the directory.
-    if !data_dir.join(log::FILE).try_exists().map_err(unusable)? {
-        let dir = data_dir.display();
-        let text = format!("{dir} is not a data directory, because it has no {}", log::FILE);
-        return Err(CliError::input(text));
-    }
-    FileDisk::open(data_dir).map_err(unusable)
-}
-
-fn refused(error: &dyn Error) -> Box<CliError> {
+fn refused(error: &dyn Error) -> CliError {
     CliError::new(Exit::REFUSED, Slug::SkipRefused, ErrorChain(error).to_string())
 }
 

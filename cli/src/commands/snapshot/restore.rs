@@ -2,23 +2,42 @@
 
 use std::error::Error;
 use std::io::{self, Read};
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use clap::Args;
 use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource, checked_payload};
-use quorate_node::admin::hex;
 use quorate_node::error_chain::ErrorChain;
-use quorate_node::node::fork::{self, ForkError};
+use quorate_node::repair::new_cluster::{self, ForkError};
 use quorate_storage::file_disk::FileDisk;
 use serde::Serialize;
 
-use crate::args::{GlobalArgs, SnapshotRestoreArgs};
-use crate::commands::config::read;
-use crate::commands::repair::quorum::NEXT_STEPS;
-use crate::commands::serve::driver;
-use crate::error::{CliError, Slug};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::local_node::config::{ConfigSourceArgs, read_config};
+use crate::local_node::data_dir::NEXT_STEPS;
+use crate::local_node::runtime::driver;
+use crate::options::GlobalArgs;
 use crate::terminal::input;
-use crate::terminal::output::{Exit, print_result};
+use crate::terminal::output::print_result;
 use crate::terminal::progress::Progress;
+
+pub(crate) const HELP: &str = "\
+Restores the snapshot to the data directory of the configuration, which must be empty. This node is
+then the only member of a new cluster, without the old sessions. The old cluster can still run.
+
+Run the command as the user of the node.
+
+Examples:
+  quorate snapshot restore today.snapshot --config quorate.toml";
+
+#[derive(Debug, Args)]
+pub(crate) struct SnapshotRestoreArgs {
+    /// File that `quorate snapshot save` has written, or - for standard input
+    file: PathBuf,
+    #[command(flatten)]
+    source: ConfigSourceArgs,
+}
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -35,11 +54,8 @@ struct RestoreOutput {
     ended_sessions: u64,
 }
 
-pub(crate) async fn run(
-    args: &SnapshotRestoreArgs,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
-    let config = read(&args.source, None)?.config;
+pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Result {
+    let config = read_config(&args.source, None)?.config;
     let data_dir = &config.node.data_dir;
     let file = input::name(&args.file);
     let refused = |slug, error: &dyn Error| {
@@ -62,7 +78,7 @@ pub(crate) async fn run(
         _ => refused(Slug::RecoveryRefused, &error),
     };
     // Mark the directory first. Whatever fails afterwards, no empty cluster starts there.
-    fork::begin_restore(&disk).map_err(failed)?;
+    new_cluster::begin_restore(&disk).map_err(failed)?;
     let snapshot = input::open(&args.file).and_then(SnapshotStream::new);
     let snapshot =
         snapshot.map_err(|error| CliError::input(format!("cannot read {file}: {error}")))?;
@@ -73,12 +89,12 @@ pub(crate) async fn run(
     let progress = Progress::new(options);
     progress.begin(0, "restoring the snapshot");
     let node = config.node_id().unwrap_or(1);
-    let restored = fork::restore(Arc::new(disk), &driver()?, node, snapshot).await;
+    let restored = new_cluster::restore(Arc::new(disk), &driver()?, node, snapshot).await;
     progress.end();
     let restored = restored.map_err(failed)?;
     let output = RestoreOutput {
         data_dir,
-        old_cluster_id: hex(&restored.cluster),
+        old_cluster_id: hex::encode(restored.cluster),
         index: restored.index.to_string(),
         time: restored.time,
         module: restored.module.map(|module| format!("{} {}", module.name, module.version)),

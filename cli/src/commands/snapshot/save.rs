@@ -3,21 +3,38 @@
 mod target;
 
 use std::cmp::Reverse;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::Args;
 use quorate_core::snapshot::checked_payload;
 use quorate_node::admin::{ErrorBody, ErrorCode, SnapshotInfo, Status};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::args::{Format, GlobalArgs, SnapshotSaveArgs};
-use crate::client::http::{self, NodeError, RequestError};
+use self::target::Target;
+use crate::client::admin_api::AdminClient;
+use crate::client::any_node::{ADMIN_HINT, NodeError, first_answer, share_of_time};
+use crate::client::http::RequestError;
 use crate::client::survey::Survey;
-use crate::error::{CliError, Slug};
-use crate::terminal::output::{Exit, print_result};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::{Format, GlobalArgs};
+use crate::terminal::output::print_result;
 use crate::terminal::progress::Progress;
 use crate::terminal::signals::Signals;
-use target::Target;
+
+pub(crate) const HELP: &str = "\
+The file contains all replicated data, with sessions and modules. Protect it like the disks of the
+nodes. Only its owner can read it. Tests can start from it (docs/module-testing.md), and
+`quorate module run` can try an upgrade on it.
+
+The snapshot contains every command that was answered before. This needs a majority of the nodes.
+
+Examples:
+  quorate snapshot save today.snapshot
+  quorate snapshot save - | gzip > today.snapshot.gz
+  quorate snapshot save last.snapshot --stale";
 
 /// Time limit for one response of the node that writes the snapshot.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,6 +42,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// Pause before the nodes are asked again while none leads.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+pub(crate) struct SnapshotSaveArgs {
+    /// File to write, or - for standard output; asks before it replaces a file
+    file: PathBuf,
+    /// Save without a majority; the snapshot may lack acknowledged commands
+    #[arg(long)]
+    stale: bool,
+}
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -48,10 +74,7 @@ impl SnapshotOutput {
     }
 }
 
-pub(crate) async fn run(
-    args: &SnapshotSaveArgs,
-    options: &GlobalArgs,
-) -> Result<Exit, Box<CliError>> {
+pub(crate) async fn run(args: &SnapshotSaveArgs, options: &GlobalArgs) -> Result {
     let target = Target::open(&args.file, options)?;
     let download = Download { args, target, progress: Progress::new(options) };
     let mut signals = Signals::new()?;
@@ -80,10 +103,10 @@ struct Download<'a> {
 
 impl Download<'_> {
     /// Waits for a leader, as a query does.
-    async fn run(&self, options: &GlobalArgs) -> Result<SnapshotOutput, Box<CliError>> {
+    async fn run(&self, options: &GlobalArgs) -> Result<SnapshotOutput> {
         let deadline = Instant::now() + options.timeout;
         loop {
-            let survey = Survey::take(options, http::share_of_time(deadline, 3)).await?;
+            let survey = Survey::take(options, share_of_time(deadline, 3)).await?;
             match self.ask_nodes(survey, deadline).await {
                 Err(error) if error.slug() == Slug::NoLeader && !self.args.stale => {
                     if Instant::now() + 4 * RETRY_PAUSE >= deadline {
@@ -98,11 +121,7 @@ impl Download<'_> {
     }
 
     /// Asks the leader first, and then the nodes with the newest data.
-    async fn ask_nodes(
-        &self,
-        mut survey: Survey,
-        deadline: Instant,
-    ) -> Result<SnapshotOutput, Box<CliError>> {
+    async fn ask_nodes(&self, mut survey: Survey, deadline: Instant) -> Result<SnapshotOutput> {
         if let Some(text) = survey.different_clusters() {
             return Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, text)
                 .hint("stop the nodes of the wrong cluster, or leave them out of --endpoints"));
@@ -112,32 +131,29 @@ impl Download<'_> {
         survey.nodes.sort_by_key(|node| Reverse(node.status.as_ref().ok().map(rank)));
         let admins: Vec<String> =
             survey.nodes.iter().map(|node| node.member.admin.clone()).collect();
-        let save = async |admin: &str, deadline| {
-            let node = survey.nodes.iter().find(|node| node.member.admin == admin);
+        let save = async |admin: AdminClient| {
+            let node = survey.nodes.iter().find(|node| node.member.admin == admin.address);
             let status = node.expect("the address is from the survey").status.as_ref();
             if status.map_err(Clone::clone)?.health.is_none() && !self.args.stale {
-                confirm_old_node(admin, deadline).await?;
+                confirm_old_node(&admin).await?;
             }
-            self.save(admin, deadline).await
+            self.save(&admin).await
         };
-        http::first_answer(&admins, deadline, http::ADMIN_HINT, save).await
+        first_answer(&admins, deadline, ADMIN_HINT, save).await
     }
 
     /// Saves the snapshot of one node. The node must begin before the deadline. Then it may take as long
     /// as it needs.
-    async fn save(&self, admin: &str, deadline: Instant) -> Result<SnapshotOutput, NodeError> {
+    async fn save(&self, admin: &AdminClient) -> Result<SnapshotOutput, NodeError> {
         let mut writer = self.target.writer()?;
         self.progress.begin(0, "waiting for the node to write the snapshot");
-        let path = if self.args.stale { "/v1/snapshots?stale=true" } else { "/v1/snapshots" };
-        let snapshot: SnapshotInfo =
-            http::post(admin, path, &(), deadline).await.map_err(try_next)?;
-        let path = format!("/v1/snapshots/{}", snapshot.id);
+        let snapshot = admin.begin_snapshot(self.args.stale).await.map_err(try_next)?;
         let downloaded = async {
-            let chunks = wait_until_written(admin, &path, snapshot.chunks).await?;
+            let chunks = wait_until_written(admin, &snapshot).await?;
             self.progress.begin(chunks, "downloading the snapshot");
             for number in 0..chunks {
-                let chunk_path = format!("{path}/{number}");
-                let chunk = http::get_bytes(admin, &chunk_path, response_deadline()).await;
+                let chunk =
+                    admin.until(response_deadline()).snapshot_chunk(&snapshot, number).await;
                 let chunk = chunk.map_err(try_next)?;
                 if checked_payload(number, &chunk).is_none() {
                     return Err(NodeError::TryNext(format!("chunk {number} is damaged")));
@@ -149,7 +165,7 @@ impl Download<'_> {
         }
         .await;
         // If this fails, the node deletes the snapshot a minute later.
-        let _ = http::delete(admin, &path, response_deadline()).await;
+        let _ = admin.until(response_deadline()).delete_snapshot(&snapshot).await;
         downloaded.map_err(|error| writer.abandon(error))?;
         let (keys, bytes) = writer.finish().await?;
         Ok(SnapshotOutput {
@@ -166,8 +182,8 @@ impl Download<'_> {
 
 /// Lets a majority confirm a node of 386b63d as the leader. Such a node does not ask by itself before a
 /// snapshot, but before it lists the members.
-async fn confirm_old_node(admin: &str, deadline: Instant) -> Result<(), NodeError> {
-    match http::get_bytes(admin, "/v1/members", deadline).await {
+async fn confirm_old_node(admin: &AdminClient) -> Result<(), NodeError> {
+    match admin.members().await {
         Err(RequestError::Refused(_, error)) if crate::error::is_too_old(&error) => {
             let text = "the node is too old to confirm that its data is current";
             Err(NodeError::Final(
@@ -187,17 +203,17 @@ async fn confirm_old_node(admin: &str, deadline: Instant) -> Result<(), NodeErro
 
 /// Returns the number of chunks.
 async fn wait_until_written(
-    admin: &str,
-    path: &str,
-    mut chunks: Option<u64>,
+    admin: &AdminClient,
+    snapshot: &SnapshotInfo,
 ) -> Result<u64, NodeError> {
+    let mut chunks = snapshot.chunks;
     loop {
         if let Some(chunks) = chunks {
             return Ok(chunks);
         }
         sleep(POLL_PAUSE).await;
-        let snapshot = http::get::<SnapshotInfo>(admin, path, response_deadline()).await;
-        chunks = snapshot.map_err(try_next)?.chunks;
+        let current = admin.until(response_deadline()).snapshot(snapshot).await;
+        chunks = current.map_err(try_next)?.chunks;
     }
 }
 

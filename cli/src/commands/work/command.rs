@@ -15,7 +15,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::watch;
 
 use super::job::Job;
-use crate::error::CliError;
+use crate::error::{CliError, Result};
 
 /// Longest result that the worker reads. The module accepts less if JSON must escape characters.
 const RESULT_BYTES_MAX: u64 = 256 << 10;
@@ -41,7 +41,7 @@ pub(super) async fn run(
     exec: &str,
     job: &Job,
     mut stopped: watch::Receiver<()>,
-) -> Result<CommandResult, Box<CliError>> {
+) -> Result<CommandResult> {
     let mut child = spawn(exec, job)?;
     let group = ProcessGroup::of(&child);
     let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
@@ -74,7 +74,7 @@ pub(super) async fn run(
     Ok(result(output, status))
 }
 
-fn spawn(exec: &str, job: &Job) -> Result<Child, Box<CliError>> {
+fn spawn(exec: &str, job: &Job) -> Result<Child> {
     let (name, version) = job.capability.split_once('=').unwrap_or((&job.capability, ""));
     Command::new("sh")
         .arg("-c")

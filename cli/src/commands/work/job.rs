@@ -10,10 +10,12 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::command::{self, CommandResult};
-use crate::args::Format;
 use crate::compat::OldJob;
-use crate::error::{CliError, Slug};
-use crate::terminal::output::{Exit, one_line, print, print_json};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::Format;
+use crate::terminal::escape::one_line;
+use crate::terminal::output::{print, print_json};
 
 /// Time for which a result waits for a leader. No session lasts longer without one.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -102,7 +104,7 @@ impl From<CallError> for ReportError {
 }
 
 impl Job {
-    pub(super) fn parse(payload: &[u8]) -> Result<Self, Box<CliError>> {
+    pub(super) fn parse(payload: &[u8]) -> Result<Self> {
         let job = match serde_json::from_slice(payload) {
             Ok(JobRequest::Plain(job)) => Some(job),
             Ok(JobRequest::Named(jobs)) => jobs.into_values().next(),
@@ -129,7 +131,7 @@ impl Job {
 }
 
 impl JobReport {
-    pub(super) fn print(&self, format: Format) -> Result<(), Box<CliError>> {
+    pub(super) fn print(&self, format: Format) -> Result<()> {
         if format == Format::Json {
             return match &self.old {
                 Some(old) => print_json(&old.identify(json!(self))),
@@ -150,15 +152,12 @@ impl JobReport {
 
 impl JobRunner {
     /// Runs a job, and sends its result to the module.
-    pub(super) async fn run(self: Arc<Self>, job: Job) -> Result<JobReport, Box<CliError>> {
+    pub(super) async fn run(self: Arc<Self>, job: Job) -> Result<JobReport> {
         let (outcome, error) = self.run_to_outcome(&job).await?;
         Ok(JobReport { job: job.id, attempt: job.attempt, outcome, error, old: job.old })
     }
 
-    async fn run_to_outcome(
-        &self,
-        job: &Job,
-    ) -> Result<(JobOutcome, Option<String>), Box<CliError>> {
+    async fn run_to_outcome(&self, job: &Job) -> Result<(JobOutcome, Option<String>)> {
         let result = match &self.exec {
             None => {
                 match self.format {
@@ -195,11 +194,7 @@ impl JobRunner {
         }
     }
 
-    async fn send_result(
-        &self,
-        job: &Job,
-        result: &str,
-    ) -> Result<(JobOutcome, Option<String>), Box<CliError>> {
+    async fn send_result(&self, job: &Job, result: &str) -> Result<(JobOutcome, Option<String>)> {
         match self.send(job, "done", json!({ "job": job.id, "result": result })).await {
             Ok(()) => Ok((JobOutcome::Done, None)),
             Err(ReportError::Late) => Ok((JobOutcome::Late, None)),
@@ -214,11 +209,7 @@ impl JobRunner {
         }
     }
 
-    async fn send_failure(
-        &self,
-        job: &Job,
-        error: String,
-    ) -> Result<(JobOutcome, Option<String>), Box<CliError>> {
+    async fn send_failure(&self, job: &Job, error: String) -> Result<(JobOutcome, Option<String>)> {
         match self.send(job, "failed", json!({ "job": job.id, "error": error })).await {
             Ok(()) => Ok((JobOutcome::Failed, Some(error))),
             Err(ReportError::Late) => Ok((JobOutcome::Late, Some(error))),
@@ -243,10 +234,7 @@ impl JobRunner {
 
 /// Returns the outcome of a job whose result could not be sent. If the session has ended, another
 /// worker gets the job, and this worker continues. Other errors end it.
-fn unsent_outcome(
-    job: &Job,
-    error: &CallError,
-) -> Result<(JobOutcome, Option<String>), Box<CliError>> {
+fn unsent_outcome(job: &Job, error: &CallError) -> Result<(JobOutcome, Option<String>)> {
     match error {
         CallError::SessionEnded { .. } | CallError::Stopped | CallError::Disconnected { .. } => {
             Ok((JobOutcome::GivenBack, None))

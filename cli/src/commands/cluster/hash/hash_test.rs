@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_node::admin::{HttpServer, hash_router, serve};
 use quorate_protocol::NodeId;

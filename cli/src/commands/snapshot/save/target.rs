@@ -12,9 +12,9 @@ use quorate_core::snapshot::{SeekableSource, SnapshotDecodeError, SnapshotDecode
 use tempfile::{NamedTempFile, TempPath};
 use tokio::task::spawn_blocking;
 
-use crate::args::GlobalArgs;
-use crate::client::http::NodeError;
-use crate::error::CliError;
+use crate::client::any_node::NodeError;
+use crate::error::{CliError, Result};
+use crate::options::GlobalArgs;
 use crate::terminal::confirm::confirm;
 
 pub(super) struct Target {
@@ -26,7 +26,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Asks before a file is replaced. Waits for the reader of a named pipe.
-    pub(super) fn open(path: &Path, options: &GlobalArgs) -> Result<Self, Box<CliError>> {
+    pub(super) fn open(path: &Path, options: &GlobalArgs) -> Result<Self> {
         let failed = |error| write_error(path, &error);
         let refuse = |what| Err(CliError::input(format!("{} is {what}", path.display())));
         let stdout = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(failed)?);
@@ -142,6 +142,6 @@ fn directory(path: &Path) -> &Path {
     path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
-fn write_error(path: &Path, error: &io::Error) -> Box<CliError> {
+fn write_error(path: &Path, error: &io::Error) -> CliError {
     CliError::host(format!("cannot write {}: {error}", path.display()))
 }

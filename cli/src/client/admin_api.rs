@@ -1,0 +1,207 @@
+//! The client of the admin API, with one method for each route. docs/admin.md describes the routes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Method;
+use quorate_node::admin::{
+    ActivatedModuleInfo, ActivationOptions, ClosedSession, ConversionRequest, ConversionResponse,
+    Done, Drain, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus, ModuleLines,
+    ModuleOverview, NewMember, SessionInfo, SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
+};
+use quorate_node::compat::VIEW_PATH;
+use quorate_node::modules::{DryRunReport, Mode};
+use quorate_protocol::SessionId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::http::{self, RequestError};
+use crate::error::is_too_old;
+
+type Result<T> = std::result::Result<T, RequestError>;
+
+/// Sends requests to one node, without retries. `leader.rs` and `any_node.rs` choose the node.
+#[derive(Debug, Clone)]
+pub(crate) struct AdminClient {
+    pub(crate) address: String,
+    pub(crate) deadline: Instant,
+}
+
+/// Selects lines of the module log.
+#[derive(Debug)]
+pub(crate) struct LogFilter {
+    /// Microseconds since the Unix epoch.
+    pub(crate) since_us: u64,
+    /// Hash of the module.
+    pub(crate) module: Option<String>,
+}
+
+impl AdminClient {
+    pub(crate) fn new(address: &str, deadline: Instant) -> Self {
+        Self { address: address.to_owned(), deadline }
+    }
+
+    /// Returns a client of the same node with another deadline.
+    pub(crate) fn until(&self, deadline: Instant) -> Self {
+        Self::new(&self.address, deadline)
+    }
+
+    pub(crate) async fn status(&self) -> Result<Status> {
+        self.get("/v1/status").await
+    }
+
+    /// Gets the newest hash of the data, or waits for the hash at `index`.
+    pub(crate) async fn hash(&self, index: Option<u64>) -> Result<HashAt> {
+        let Some(index) = index else { return self.get("/v1/hash").await };
+        // Leaves time for the node to answer that it is still behind.
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        let wait_ms = left.saturating_sub(Duration::from_millis(200)).as_millis();
+        self.get(&format!("/v1/hash?index={index}&wait-ms={wait_ms}")).await
+    }
+
+    pub(crate) async fn convert(&self, request: &ConversionRequest) -> Result<ConversionResponse> {
+        match self.post("/v1/payloads/convert", request).await {
+            Err(RequestError::Refused(_, error)) if is_too_old(&error) => {
+                self.post(VIEW_PATH, request).await
+            }
+            answer => answer,
+        }
+    }
+
+    pub(crate) async fn sessions(&self, limit: usize, after: Option<&str>) -> Result<SessionPage> {
+        let after = after.map_or_else(String::new, |after| format!("&after={after}"));
+        self.get(&format!("/v1/sessions?limit={limit}{after}")).await
+    }
+
+    pub(crate) async fn session(&self, id: SessionId) -> Result<SessionInfo> {
+        self.get(&format!("/v1/sessions/{id}")).await
+    }
+
+    pub(crate) async fn close_session(&self, id: SessionId) -> Result<ClosedSession> {
+        self.post(&format!("/v1/sessions/{id}/close"), &()).await
+    }
+
+    pub(crate) async fn limits(&self) -> Result<LimitsInfo> {
+        self.get("/v1/limits").await
+    }
+
+    pub(crate) async fn set_limits(&self, changes: &LimitChanges) -> Result<LimitsInfo> {
+        self.post("/v1/limits", changes).await
+    }
+
+    pub(crate) async fn members(&self) -> Result<Vec<MemberStatus>> {
+        self.get("/v1/members").await
+    }
+
+    pub(crate) async fn invite_member(&self, member: &NewMember) -> Result<Invitation> {
+        self.post("/v1/members", member).await
+    }
+
+    pub(crate) async fn remove_member(&self, node: u64) -> Result<Done> {
+        self.post(&format!("/v1/members/{node}/remove"), &()).await
+    }
+
+    pub(crate) async fn transfer_leadership(&self, node: u64) -> Result<Done> {
+        self.post(&format!("/v1/members/{node}/lead"), &()).await
+    }
+
+    pub(crate) async fn drain(&self, drain: &Drain) -> Result<Drain> {
+        self.post("/v1/drain", drain).await
+    }
+
+    pub(crate) async fn modules(&self) -> Result<ModuleOverview> {
+        self.get("/v1/modules").await
+    }
+
+    pub(crate) async fn upload_module(&self, code: Bytes) -> Result<UploadedModuleInfo> {
+        from_json(&self.request(Method::POST, "/v1/modules", code).await?)
+    }
+
+    /// Tries a module on copies of the data. The check of the data may take `check_time`.
+    pub(crate) async fn dry_run(
+        &self,
+        code: &[u8],
+        mode: Mode,
+        argument: &[u8],
+        check_time: Duration,
+    ) -> Result<DryRunReport> {
+        let mode = serde_json::to_value(mode).expect("a mode is a word");
+        let mode = mode.as_str().unwrap_or_default();
+        let (bytes, wait_ms) = (argument.len(), check_time.as_millis());
+        let path =
+            format!("/v1/modules/dry-run?mode={mode}&argument-bytes={bytes}&wait-ms={wait_ms}");
+        from_json(&self.request(Method::POST, &path, [code, argument].concat().into()).await?)
+    }
+
+    pub(crate) async fn activate_module(
+        &self,
+        hash: &str,
+        options: &ActivationOptions,
+    ) -> Result<ActivatedModuleInfo> {
+        self.post(&format!("/v1/modules/{hash}/activate"), options).await
+    }
+
+    /// Gets the JSON Schema of a stored module. `None` stands for the active module.
+    pub(crate) async fn module_schema(&self, hash: Option<&str>) -> Result<Bytes> {
+        let path = format!("/v1/modules/{}/schema", hash.unwrap_or("active"));
+        self.request(Method::GET, &path, Bytes::new()).await
+    }
+
+    /// Gets the lines after the number `after`. If there are none, the node waits up to `wait`.
+    pub(crate) async fn module_log(
+        &self,
+        filter: &LogFilter,
+        after: u64,
+        wait: Duration,
+    ) -> Result<ModuleLines> {
+        let (since_us, wait_ms) = (filter.since_us, wait.as_millis());
+        let mut path =
+            format!("/v1/modules/log?since-us={since_us}&after={after}&wait-ms={wait_ms}");
+        if let Some(hash) = &filter.module {
+            path += &format!("&module={hash}");
+        }
+        self.get(&path).await
+    }
+
+    pub(crate) async fn begin_snapshot(&self, stale: bool) -> Result<SnapshotInfo> {
+        self.post(if stale { "/v1/snapshots?stale=true" } else { "/v1/snapshots" }, &()).await
+    }
+
+    pub(crate) async fn snapshot(&self, snapshot: &SnapshotInfo) -> Result<SnapshotInfo> {
+        self.get(&format!("/v1/snapshots/{}", snapshot.id)).await
+    }
+
+    pub(crate) async fn snapshot_chunk(
+        &self,
+        snapshot: &SnapshotInfo,
+        chunk: u64,
+    ) -> Result<Bytes> {
+        let path = format!("/v1/snapshots/{}/{chunk}", snapshot.id);
+        self.request(Method::GET, &path, Bytes::new()).await
+    }
+
+    pub(crate) async fn delete_snapshot(&self, snapshot: &SnapshotInfo) -> Result<()> {
+        let path = format!("/v1/snapshots/{}", snapshot.id);
+        self.request(Method::DELETE, &path, Bytes::new()).await.map(drop)
+    }
+
+    /// Sends any request. The console passes on those of its page with this.
+    pub(crate) async fn request(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
+        http::request(&self.address, method, path, body, self.deadline).await
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        from_json(&self.request(Method::GET, path, Bytes::new()).await?)
+    }
+
+    async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T> {
+        let body = serde_json::to_vec(body).expect("the body can be written as JSON");
+        from_json(&self.request(Method::POST, path, body.into()).await?)
+    }
+}
+
+fn from_json<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    serde_json::from_slice(body)
+        .map_err(|error| RequestError::NoAnswer(format!("invalid response: {error}")))
+}

@@ -1,0 +1,150 @@
+//! The list of commands, and the parser of the command line. Each command has its arguments and the
+//! rest of its help in its own file.
+
+use std::ffi::OsString;
+
+use clap::builder::Resettable;
+use clap::parser::ValueSource;
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+
+use crate::client::call::CallArgs;
+use crate::commands::{
+    call, cluster, completion, config, console, dev, doctor, explain, generate, identity, limits,
+    man_pages, module, new, query, repair, serve, session, snapshot, stream, version, work,
+};
+use crate::compat;
+use crate::options::GlobalArgs;
+
+/// Hosts replicated state machines written as WebAssembly modules.
+#[derive(Debug, Parser)]
+#[command(name = "quorate", version, propagate_version = false, max_term_width = 100)]
+#[command(
+    arg_required_else_help = true,
+    after_help = "\
+Exit codes:
+  0 ok    1 refused: not applied    2 usage or configuration    3 no node reached
+  4 outcome unknown    5 cluster unhealthy    6 module rejected
+  78 a node cannot start until an operator acts
+
+`quorate explain SLUG` explains an error."
+)]
+pub(crate) struct Cli {
+    #[command(flatten)]
+    pub(crate) options: GlobalArgs,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Run a node, until Ctrl-C or SIGTERM
+    #[command(after_help = serve::HELP)]
+    Serve(serve::ServeArgs),
+    /// Run a whole cluster in one process, for development
+    #[command(after_help = dev::HELP)]
+    Dev(dev::DevArgs),
+    /// Show and control a cluster in a browser on this computer, until Ctrl-C
+    Console(console::ConsoleArgs),
+    /// Compile a module for a node, from standard input to standard output
+    #[command(hide = true)]
+    Compile,
+    /// Create a crate for a module
+    #[command(after_help = new::HELP)]
+    New(new::NewArgs),
+    /// Build, check, deploy and inspect modules
+    #[command(subcommand)]
+    Module(module::ModuleCommand),
+    /// Send a command to the module, which runs it exactly once
+    #[command(after_help = call::HELP)]
+    Call(CallArgs),
+    /// Send a query to the module, which changes nothing
+    #[command(after_help = query::HELP)]
+    Query(query::QueryArgs),
+    /// Write a typed client of the module in TypeScript or Python
+    #[command(after_help = generate::HELP)]
+    Generate(generate::GenerateArgs),
+    /// Print the requests that the module sends to a session, until Ctrl-C
+    #[command(after_help = stream::HELP)]
+    Stream(CallArgs),
+    /// Deprecated: use `quorate stream watch key=KEY`
+    #[command(hide = true)]
+    Watch(compat::WatchArgs),
+    #[command(skip)]
+    OldSkip(compat::OldSkipArgs),
+    /// Run jobs of the module, until Ctrl-C or SIGTERM
+    #[command(after_help = work::HELP)]
+    Work(work::WorkArgs),
+    /// List, show, open and close sessions
+    #[command(subcommand)]
+    Session(session::SessionCommand),
+    /// Show the nodes of a cluster, and add, replace and remove them
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+    /// Make the keys of nodes, operators and clients
+    #[command(subcommand)]
+    Identity(identity::IdentityCommand),
+    /// Show and change the limits of the cluster
+    #[command(subcommand)]
+    Limits(limits::LimitsCommand),
+    /// Save the data of a cluster, or begin a new one with it
+    #[command(subcommand)]
+    Snapshot(snapshot::SnapshotCommand),
+    /// Repair a node that has stopped
+    #[command(subcommand)]
+    Repair(repair::RepairCommand),
+    /// Check and show the configuration of a node
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
+    /// Check whether nodes can run and modules can be built on this computer
+    #[command(after_help = doctor::HELP)]
+    Doctor(doctor::DoctorArgs),
+    /// Explain an error
+    #[command(after_help = explain::HELP)]
+    Explain(explain::ExplainArgs),
+    /// Print a script with which a shell completes commands
+    #[command(after_help = completion::HELP)]
+    Completion(completion::CompletionArgs),
+    /// Write the man pages of all commands to a directory
+    #[command(hide = true)]
+    ManPages(man_pages::ManPagesArgs),
+    /// Print the version of this program
+    #[command(after_help = version::HELP)]
+    Version,
+}
+
+impl Cli {
+    /// Parses the arguments of this process. Exits if they are invalid.
+    pub(crate) fn from_process() -> Self {
+        Self::parse_line(std::env::args_os()).unwrap_or_else(|error| error.exit())
+    }
+
+    /// Parses a command line, which begins with the name of the program.
+    pub(crate) fn parse_line(
+        words: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+    ) -> Result<Self, clap::Error> {
+        let mut command = Self::command();
+        // An empty variable counts as unset.
+        for (argument, variable) in
+            [("endpoints", "QUORATE_ENDPOINTS"), ("identity", "QUORATE_IDENTITY")]
+        {
+            if std::env::var_os(variable).is_some_and(|value| value.is_empty()) {
+                command = command.mut_arg(argument, |argument| argument.env(Resettable::Reset));
+            }
+        }
+        let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+        let matches = match command.try_get_matches_from(&words) {
+            Ok(matches) => matches,
+            Err(error) => {
+                let (options, args) = compat::parse_old_line(&words).ok_or(error)?;
+                return Ok(Self { options, command: Command::OldSkip(args) });
+            }
+        };
+        let mut cli = Self::from_arg_matches(&matches)?;
+        cli.options.endpoints_given =
+            matches.value_source("endpoints") != Some(ValueSource::DefaultValue);
+        Ok(cli)
+    }
+}
+
+#[cfg(test)]
+mod manual_test;

@@ -1,0 +1,65 @@
+//! Makes docs/commands.md from the help of the commands, and checks that the page is up to date.
+
+use std::path::Path;
+use std::{env, fs};
+
+use clap::{Arg, Command, CommandFactory as _};
+
+use super::Cli;
+
+const UPDATE: &str = "QUORATE_UPDATE_DOCS=1 cargo test --bin quorate manual";
+
+fn page() -> String {
+    let mut cli = Cli::command().disable_help_subcommand(true).term_width(100);
+    cli.build();
+    let mut page = format!(
+        "# Commands\n\n<!-- Generated from the help. Do not edit; run `{UPDATE}`. -->\n\n\
+         `quorate COMMAND --help` prints the same text. Results go to standard output, everything else to\n\
+         standard error.\n\n| command | purpose |\n|---|---|\n"
+    );
+    for command in visible(&cli) {
+        let name = command.get_name();
+        page += &format!("| [`{name}`](#quorate-{name}) | {} |\n", purpose(command));
+    }
+    page += "\n## Global options and exit codes\n\nThese options may stand before or after the command.\n";
+    page += &help(cli.clone().mut_subcommands(|it| it.hide(true)), "{all-args}{after-help}");
+    page + &visible(&cli).map(|command| section(command, "##")).collect::<String>()
+}
+
+/// Describes a command and its subcommands.
+fn section(command: &Command, heading: &str) -> String {
+    let name = command.get_bin_name().expect("the command is built");
+    let text = format!("\n{heading} {name}\n\n{}.\n", purpose(command));
+    if command.has_subcommands() {
+        return text + &visible(command).map(|below| section(below, "###")).collect::<String>();
+    }
+    let is_common = |argument: &Arg| argument.is_global_set() || argument.get_id() == "help";
+    let own = command.clone().mut_args(|it| if is_common(&it) { it.hide(true) } else { it });
+    text + &help(own, "{usage}\n{positionals}\n{options}{after-help}")
+}
+
+/// Renders parts of the help as a code block.
+fn help(command: Command, template: &'static str) -> String {
+    let text = command.help_template(template).render_help().to_string();
+    let lines = text.lines().map(str::trim_end).filter(|line| !line.is_empty());
+    format!("\n```text\n{}\n```\n", lines.collect::<Vec<_>>().join("\n"))
+}
+
+fn visible(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|below| !below.is_hide_set())
+}
+
+fn purpose(command: &Command) -> String {
+    command.get_about().expect("each command has a doc comment").to_string()
+}
+
+#[test]
+fn manual_has_the_help_of_every_command() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
+    let page = page();
+    if env::var_os("QUORATE_UPDATE_DOCS").is_some() {
+        fs::write(&path, &page).expect("the page can be written");
+    }
+    let is_current = fs::read_to_string(&path).is_ok_and(|written| written == page);
+    assert!(is_current, "docs/commands.md is out of date; run `{UPDATE}`");
+}

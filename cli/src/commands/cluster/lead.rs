@@ -1,0 +1,26 @@
+//! `quorate cluster lead`: transfers leadership.
+
+use clap::Args;
+
+use crate::client::admin_api::AdminClient;
+use crate::client::leader::{UnconfirmedPolicy, ask_leader};
+use crate::error::Result;
+use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
+
+pub(crate) const HELP: &str = "\
+Examples:
+  quorate cluster lead 2";
+
+#[derive(Debug, Args)]
+pub(crate) struct LeadArgs {
+    /// Id of the node
+    node: u64,
+}
+
+pub(crate) async fn run(args: &LeadArgs, options: &GlobalArgs) -> Result {
+    let node = args.node;
+    let transfer = async |admin: AdminClient| admin.transfer_leadership(node).await;
+    let done = ask_leader(options, UnconfirmedPolicy::Retry, transfer).await?;
+    print_result(&done, |_| format!("node {node} leads"), options)
+}

@@ -1,0 +1,32 @@
+//! `quorate cluster remove`: removes a node for good.
+
+use clap::Args;
+
+use crate::client::admin_api::AdminClient;
+use crate::client::leader::{UnconfirmedPolicy, ask_leader};
+use crate::error::Result;
+use crate::options::GlobalArgs;
+use crate::terminal::confirm::confirm;
+use crate::terminal::output::print_result;
+
+pub(crate) const HELP: &str = "\
+Refused if too few of the other nodes answer. The removed node stops by itself. To use its server
+again, empty the data directory and join with a new token.
+
+Examples:
+  quorate cluster remove 3";
+
+#[derive(Debug, Args)]
+pub(crate) struct RemoveArgs {
+    /// Id of the node
+    node: u64,
+}
+
+pub(crate) async fn run(args: &RemoveArgs, options: &GlobalArgs) -> Result {
+    let node = args.node;
+    confirm(&format!("node {node} leaves for good, and its data becomes useless"), options)?;
+    let unconfirmed = UnconfirmedPolicy::Unknown("`quorate cluster status` shows the members");
+    let remove = async |admin: AdminClient| admin.remove_member(node).await;
+    let done = ask_leader(options, unconfirmed, remove).await?;
+    print_result(&done, |_| format!("node {node} leaves the cluster"), options)
+}

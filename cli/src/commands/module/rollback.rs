@@ -1,0 +1,57 @@
+//! `quorate module rollback`: activates an earlier module again.
+
+use clap::Args;
+use quorate_node::modules::Mode;
+
+use super::activation::{ActivationArgs, DeployOutput, Deployment};
+use super::lookup::find_module;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
+
+pub(crate) const HELP: &str = "\
+If both modules have the same state version, the data stays as it is. Otherwise one of them must be
+able to migrate the data back. During a migration, this command aborts the migration.
+
+Examples:
+  quorate module rollback
+  quorate module rollback 0.1.0";
+
+#[derive(Debug, Args)]
+pub(crate) struct ModuleRollbackArgs {
+    /// Version, or first digits of the hash
+    #[arg(value_name = "VERSION|HASH")]
+    module: Option<String>,
+    #[command(flatten)]
+    activation: ActivationArgs,
+}
+
+pub(crate) async fn run(args: &ModuleRollbackArgs, options: &GlobalArgs) -> Result {
+    let mut deployment = Deployment::new(&args.activation, options)?;
+    let before = deployment.overview().await?;
+    let unknown = |text: String| CliError::new(Exit::REFUSED, Slug::ModuleUnknown, text);
+    let hash = match &args.module {
+        Some(module) => find_module(&before, module)?,
+        None => {
+            // During a migration, activating the active module aborts the migration.
+            let is_migrating = before.migration.is_some();
+            let target = if is_migrating { &before.active } else { &before.previous };
+            target.clone().ok_or_else(|| unknown("no other module was active before".to_owned()))?
+        }
+    };
+    let target = before.history.iter().find(|activation| activation.hash == hash);
+    let target = target.ok_or_else(|| {
+        unknown(format!("module {hash} was never active")).hint("use `quorate module deploy`")
+    })?;
+    if let Some(schema) = deployment.schema(&hash).await? {
+        deployment.check_clients(before.active.as_deref(), &schema).await?;
+    }
+    let output = DeployOutput {
+        name: target.name.clone(),
+        version: target.version.clone(),
+        state_version: target.state_version,
+        hash,
+        ..DeployOutput::default()
+    };
+    deployment.activate(Mode::Upgrade, before.active, output).await
+}

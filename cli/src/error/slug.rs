@@ -1,0 +1,98 @@
+//! The names of errors, and their pages in docs/errors.
+
+macro_rules! slugs {
+    ($($name:ident = $text:literal,)*) => {
+        /// Stable names of errors. Each has a page in docs/errors.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(crate) enum Slug {
+            $($name,)*
+        }
+
+        impl Slug {
+            /// All slugs with their pages.
+            pub(crate) const PAGES: &[(Self, &str)] = &[
+                $((Self::$name, include_str!(concat!("../../../docs/errors/", $text, ".md"))),)*
+            ];
+
+            pub(crate) fn of(text: &str) -> Option<Self> {
+                let mut pages = Self::PAGES.iter();
+                pages.find(|(slug, _)| slug.text() == text).map(|(slug, _)| *slug)
+            }
+
+            pub(crate) fn text(self) -> &'static str {
+                match self {
+                    $(Self::$name => $text,)*
+                }
+            }
+        }
+    };
+}
+
+slugs! {
+    ApplicationError = "application-error",
+    ApplyPanicked = "apply-panicked",
+    BreaksClients = "breaks-clients",
+    BuildFailed = "build-failed",
+    CannotListen = "cannot-listen",
+    ClientOutdated = "client-outdated",
+    ClusterUnhealthy = "cluster-unhealthy",
+    ConfigInvalid = "config-invalid",
+    DirectoryNotEmpty = "directory-not-empty",
+    DoctorFailed = "doctor-failed",
+    HashIncomplete = "hash-incomplete",
+    HostError = "host-error",
+    IdentityExists = "identity-exists",
+    InvalidInput = "invalid-input",
+    NoJson = "no-json",
+    LimitsRefused = "limits-refused",
+    MembersRefused = "members-refused",
+    ModuleInitFailed = "module-init-failed",
+    ModuleDataTooLarge = "module-data-too-large",
+    ModuleDataUnreadable = "module-data-unreadable",
+    ModuleIncomplete = "module-incomplete",
+    ModuleAnswersDiffer = "module-answers-differ",
+    ModuleMigrationAborted = "module-migration-aborted",
+    ModuleMigrating = "module-migrating",
+    ModuleMigrationFailed = "module-migration-failed",
+    ModuleName = "module-name",
+    ModuleNoRoom = "module-no-room",
+    ModuleNotEmpty = "module-not-empty",
+    ModuleNotEverywhere = "module-not-everywhere",
+    ModuleNotReady = "module-not-ready",
+    ModuleDryRunUnfinished = "module-dry-run-unfinished",
+    ModuleRejected = "module-rejected",
+    ModuleStateVersion = "module-state-version",
+    ModuleSuperseded = "module-superseded",
+    ModuleTrapped = "module-trapped",
+    ModuleUnknown = "module-unknown",
+    NoLeader = "no-leader",
+    NoModule = "no-module",
+    NoModuleCrate = "no-module-crate",
+    NoSchema = "no-schema",
+    NoSession = "no-session",
+    NotAllowed = "not-allowed",
+    NotApplied = "not-applied",
+    NodeError = "node-error",
+    NodeStopped = "node-stopped",
+    NodeTooOld = "node-too-old",
+    OutcomeUnknown = "outcome-unknown",
+    RecoveryRefused = "recovery-refused",
+    ScriptFailed = "script-failed",
+    SessionEnded = "session-ended",
+    SessionRefused = "session-refused",
+    SkipRefused = "skip-refused",
+    StateHashMismatch = "state-hash-mismatch",
+    ToolchainMissing = "toolchain-missing",
+    NotAnError = "unknown-slug",
+    Unreachable = "unreachable",
+}
+
+pub(crate) fn page_of(slug: Slug) -> Option<&'static str> {
+    Slug::PAGES.iter().find(|(other, _)| *other == slug).map(|(_, page)| *page)
+}
+
+/// Admission rules, such as `module-import`, share the page of `module-rejected`, which lists them.
+pub(crate) fn page_of_rule(name: &str) -> Option<&'static str> {
+    let page = page_of(Slug::ModuleRejected)?;
+    (name.starts_with("module-") && page.contains(&format!("`{name}`"))).then_some(page)
+}

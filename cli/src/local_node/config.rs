@@ -1,0 +1,40 @@
+//! Reads the configuration of a node.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use quorate_node::config::{JoinToken, Layers, Loaded, Origin, Override, environment, load};
+use tracing_subscriber::EnvFilter;
+
+use crate::error::{CliError, Result};
+
+#[derive(Debug, Args)]
+pub(crate) struct ConfigSourceArgs {
+    /// Configuration file; environment variables (QUORATE_TABLE__KEY) override it
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Allow addresses that other computers can reach, without encryption
+    #[arg(long)]
+    insecure: bool,
+}
+
+/// Reads and checks the configuration: the file, then the environment, then the flags.
+pub(crate) fn read_config(source: &ConfigSourceArgs, join: Option<&JoinToken>) -> Result<Loaded> {
+    let mut overrides = environment(std::env::vars_os())?;
+    let insecure = source.insecure.then(|| ("listen.insecure", "true".to_owned(), "--insecure"));
+    let join = join.map(|token| ("cluster.join", token.to_string(), "--join"));
+    overrides.extend(insecure.into_iter().chain(join).map(|(key, value, flag)| Override {
+        key: key.to_owned(),
+        value,
+        origin: Origin::Flag(flag.to_owned()),
+    }));
+    Ok(load(&Layers { file: source.config.clone(), overrides })?)
+}
+
+pub(crate) fn parse_log_filter(filter: &str) -> Result<EnvFilter> {
+    // These parts of openraft log errors at each ordinary stop. The node logs their real errors itself.
+    let quiet = "openraft::raft=off,openraft::core=off,openraft::storage::callback=off,";
+    let quiet = if filter.split(',').any(|part| part == "openraft=error") { quiet } else { "" };
+    EnvFilter::try_new(format!("{quiet}{}", crate::compat::log_filter(filter)))
+        .map_err(|error| CliError::input(format!("log.filter is {filter:?}: {error}")))
+}

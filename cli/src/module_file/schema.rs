@@ -1,0 +1,63 @@
+//! Reads the schema of a compiled module, and adds one.
+
+use std::path::Path;
+
+use quorate_core::context::CallContext;
+use quorate_core::module::{Export, ModuleLimits, ModuleReturn};
+use quorate_core::state::Fault;
+use quorate_core::stored_modules::hash_of;
+use quorate_engine::{Config, Engine};
+use quorate_schema::Schema;
+
+use super::admission::rejected;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+
+/// Kind of payload for which a module with the feature `schema` returns its schema
+/// (`guest-sdk/src/entry.rs`).
+const SCHEMA_KIND: u8 = 7;
+
+/// Reads the schema of a compiled module.
+pub(crate) fn read_schema(file: &Path, code: &[u8]) -> Result<Schema> {
+    match Schema::of_module(code) {
+        Ok(Some(schema)) => Ok(schema),
+        Ok(None) => Err(no_schema(&format!("{} has no schema", file.display()))),
+        Err(error) => Err(CliError::input(format!("{}: {error}", file.display()))),
+    }
+}
+
+pub(crate) fn no_schema(text: &str) -> CliError {
+    CliError::new(Exit::REFUSED, Slug::NoSchema, text).hint(
+        "`quorate module build` adds it to modules in Rust, and `quorate module schema FILE --from`\n\
+         to others",
+    )
+}
+
+/// Returns the module with a schema.
+pub(crate) fn append(file: &Path, code: &[u8], schema: &[u8]) -> Result<Vec<u8>> {
+    quorate_schema::append(code, schema)
+        .map_err(|error| CliError::input(format!("{}: {error}", file.display())))
+}
+
+/// Returns the schema from a module that was built with the feature `schema` of quorate-guest.
+pub(crate) fn ask_module(file: &Path, code: &[u8]) -> Result<Vec<u8>> {
+    let failed = |fault: Fault| CliError::host(format!("cannot read the schema: {fault}"));
+    let limits = ModuleLimits::default();
+    let hash = hash_of(code);
+    let engine = Engine::new(Config::default()).map_err(failed)?;
+    if let Err(why) = engine.load(hash, code, &limits).map_err(failed)? {
+        return Err(rejected(why.code, format!("{}: {}", file.display(), why.detail)));
+    }
+    let mut instance = engine.instantiate(hash, &limits).map_err(failed)?;
+    let mut context = CallContext::default();
+    let called = instance
+        .call(Export::PayloadToJson, &[SCHEMA_KIND], limits.fuel_per_command, &mut context)
+        .map_err(failed)?;
+    match called.outcome {
+        Ok(ModuleReturn::Success(schema)) => Ok(schema),
+        outcome => {
+            let text = format!("{} does not return its schema: {outcome:?}", file.display());
+            Err(CliError::input(text).hint("build it with `--features quorate-guest/schema`"))
+        }
+    }
+}

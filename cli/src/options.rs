@@ -1,0 +1,70 @@
+//! Options of every command.
+
+use std::io::IsTerminal as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgAction, Args, ValueEnum};
+use humantime_serde::re::humantime;
+use quorate_node::config::Endpoint;
+
+/// Options of every command. Users may write them before or after the command.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Global options")]
+pub(crate) struct GlobalArgs {
+    /// Client endpoints of the nodes; one node that answers is enough
+    #[arg(long, global = true, env = "QUORATE_ENDPOINTS", value_name = "ENDPOINTS")]
+    #[arg(value_delimiter = ',', default_value = "tcp://127.0.0.1:7400", hide_env_values = true)]
+    pub(crate) endpoints: Vec<Endpoint>,
+    /// True if the endpoints come from the command line or the environment.
+    #[arg(skip)]
+    pub(crate) endpoints_given: bool,
+    /// Folder with your keys, for a cluster that encrypts its connections
+    #[arg(long, global = true, env = "QUORATE_IDENTITY", value_name = "FOLDER")]
+    #[arg(hide_env_values = true)]
+    pub(crate) identity: Option<PathBuf>,
+    /// Format of results and errors; JSON has ids and indexes as strings
+    #[arg(short, long, global = true, value_enum, default_value_t = Format::Text)]
+    pub(crate) output: Format,
+    /// Time limit for the command, such as 500ms or 1m
+    #[arg(long, global = true, default_value = "10s", value_parser = parse_timeout)]
+    pub(crate) timeout: Duration,
+    /// Answer all questions with yes
+    #[arg(short = 'y', long, global = true)]
+    pub(crate) yes: bool,
+    /// Log more; give it twice for all details
+    #[arg(short, long, global = true, action = ArgAction::Count)]
+    pub(crate) verbose: u8,
+    /// Print without colours
+    #[arg(long, global = true)]
+    pub(crate) no_color: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Format {
+    // Do not document the variants: clap would then show the long help of every command.
+    Text,
+    Json,
+}
+
+impl GlobalArgs {
+    pub(crate) fn endpoints(&self) -> Vec<String> {
+        self.endpoints.iter().map(Endpoint::to_string).collect()
+    }
+
+    /// Returns true if standard error may have colours.
+    pub(crate) fn is_colored(&self) -> bool {
+        let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        !self.no_color && !is_disabled && std::io::stderr().is_terminal()
+    }
+}
+
+pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = humantime::parse_duration(text)
+        .map_err(|_| "expected a time with a unit, such as 500ms or 1m".to_owned())?;
+    if (Duration::from_millis(1)..=Duration::from_secs(24 * 3600)).contains(&timeout) {
+        Ok(timeout)
+    } else {
+        Err("expected a time from 1ms to 24h".to_owned())
+    }
+}

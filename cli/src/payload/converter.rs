@@ -1,0 +1,187 @@
+//! Converts payloads between JSON and bytes. The active module does this, on a node.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use hyper::StatusCode;
+use quorate_node::admin::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+
+use super::UserPayload;
+use crate::client::admin_api::AdminClient;
+use crate::client::any_node::{ADMIN_HINT, NodeError, first_answer};
+use crate::client::http::RequestError;
+use crate::client::topology::DiscoveredTopology;
+use crate::error::{CliError, Result, Slug, is_too_old};
+use crate::exit_code::Exit;
+
+/// Pause before the nodes are asked again, if a node is still loading its module.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Converts payloads to JSON and back, with the module of the first node that answers.
+#[derive(Debug)]
+pub(crate) struct PayloadConverter {
+    admins: Vec<String>,
+}
+
+impl PayloadConverter {
+    pub(crate) fn new(topology: &DiscoveredTopology) -> Self {
+        Self { admins: topology.admins() }
+    }
+
+    pub(crate) async fn to_bytes(
+        &self,
+        kind: PayloadKind,
+        payload: UserPayload,
+        deadline: Instant,
+    ) -> Result<Vec<u8>> {
+        let json = match payload {
+            UserPayload::Bytes(bytes) => return Ok(bytes),
+            UserPayload::Json(json) => json,
+        };
+        let request = ConversionRequest { kind, json: Some(json), payload: None, index: None };
+        let response = self.convert(&request, deadline).await?;
+        response
+            .payload
+            .as_deref()
+            .and_then(|text| hex::decode(text).ok())
+            .ok_or_else(incomplete_response)
+    }
+
+    /// Converts a payload to JSON, with the module that was active at log entry `index`. `None`
+    /// stands for the active module.
+    pub(crate) async fn to_json(
+        &self,
+        kind: PayloadKind,
+        payload: &[u8],
+        index: Option<u64>,
+        deadline: Instant,
+    ) -> Result<Box<RawValue>> {
+        let request =
+            ConversionRequest { kind, json: None, payload: Some(hex::encode(payload)), index };
+        self.convert(&request, deadline).await?.json.ok_or_else(incomplete_response)
+    }
+
+    /// Converts an answer for the user: to JSON if `is_json`, else to hexadecimal. `index` is the
+    /// log entry of the answer. If the conversion fails, logs a warning and returns the bytes,
+    /// because the call itself has succeeded.
+    pub(crate) async fn to_user(
+        &self,
+        is_json: bool,
+        kind: PayloadKind,
+        payload: Vec<u8>,
+        index: u64,
+        deadline: Instant,
+    ) -> UserPayload {
+        if !is_json {
+            return UserPayload::Bytes(payload);
+        }
+        match self.to_json(kind, &payload, Some(index), deadline).await {
+            Ok(json) => UserPayload::Json(json),
+            Err(error) => {
+                tracing::warn!("cannot show the answer as JSON: {}", error.text(false).trim_end());
+                UserPayload::Bytes(payload)
+            }
+        }
+    }
+
+    async fn convert(
+        &self,
+        request: &ConversionRequest,
+        deadline: Instant,
+    ) -> Result<ConversionResponse> {
+        let hint = format!("{}; --hex and --file work without them", ADMIN_HINT);
+        let is_starting = AtomicBool::new(false);
+        loop {
+            let post = async |admin: AdminClient| match admin.convert(request).await {
+                Err(RequestError::Refused(_, error))
+                    if error.known_code() == Some(ErrorCode::NoModule) =>
+                {
+                    is_starting.store(true, Ordering::Relaxed);
+                    Err(NodeError::TryNext(error.message))
+                }
+                answer => answer.map_err(conversion_error),
+            };
+            let answer: Result<ConversionResponse, _> =
+                first_answer(&self.admins, deadline, &hint, post).await;
+            let is_unanswered = matches!(&answer, Err(error) if error.slug() == Slug::Unreachable);
+            if !is_unanswered || !is_starting.load(Ordering::Relaxed) {
+                return answer;
+            }
+            if Instant::now() + RETRY_PAUSE >= deadline {
+                let text = "no module is active yet";
+                return Err(CliError::new(Exit::REFUSED, Slug::NoModule, text));
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+fn conversion_error(error: RequestError) -> NodeError {
+    NodeError::Final(match error {
+        RequestError::Refused(status, error)
+            if status.is_client_error()
+                && status != StatusCode::FORBIDDEN
+                && !is_too_old(&error) =>
+        {
+            CliError::input(error.message)
+        }
+        RequestError::Refused(_, error) if error.known_code() == Some(ErrorCode::NoJson) => {
+            CliError::new(Exit::USAGE, Slug::NoJson, error.message)
+                .hint("give the payload as bytes, with --hex or --file")
+        }
+        other => return other.into(),
+    })
+}
+
+fn incomplete_response() -> CliError {
+    CliError::host("the response of a node lacks the converted payload")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    const STARTING: (u16, &str) = (503, r#"{"error":{"code":"no-module","message":"not yet"}}"#);
+    const CONVERTED: (u16, &str) = (200, r#"{"json":7}"#);
+
+    /// Starts an admin API that sends these responses in turn. Returns its address.
+    fn start_node(responses: &'static [(u16, &'static str)]) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+        let address = listener.local_addr().expect("the port is bound").to_string();
+        std::thread::spawn(move || {
+            for (status, body) in responses.iter().cycle() {
+                let (mut stream, _) = listener.accept().expect("a client connects");
+                // The request ends with its JSON.
+                BufReader::new(&stream).read_until(b'}', &mut Vec::new()).expect("it arrives");
+                let length = body.len();
+                let text = format!("HTTP/1.1 {status} X\r\ncontent-length: {length}\r\n\r\n{body}");
+                stream.write_all(text.as_bytes()).expect("the client waits");
+            }
+        });
+        address
+    }
+
+    async fn convert_at(admins: Vec<String>) -> Result<String> {
+        let converter = PayloadConverter { admins };
+        let deadline = Instant::now() + Duration::from_secs(8);
+        let json = converter.to_json(PayloadKind::Request, &[7], None, deadline).await?;
+        Ok(json.get().to_owned())
+    }
+
+    #[tokio::test]
+    async fn next_node_converts_while_the_first_one_starts() {
+        let admins = vec![start_node(&[STARTING]), start_node(&[CONVERTED])];
+        assert_eq!(convert_at(admins).await, Ok("7".to_owned()));
+    }
+
+    #[tokio::test]
+    async fn conversion_waits_until_a_node_has_a_module() {
+        let admins = vec![start_node(&[STARTING, CONVERTED])];
+        assert_eq!(convert_at(admins).await, Ok("7".to_owned()));
+    }
+}
