@@ -5,12 +5,14 @@ use std::path::Path;
 use std::process::Command;
 
 /// Sets `QUORATE_COMMIT` and `QUORATE_RUSTC`. Sources without git can set the first one themselves.
+///
+/// Only a release build asks git. Otherwise each commit would compile and link the CLI again.
 pub(crate) fn export(root: &Path) {
+    // Another repository may contain these sources.
+    let asks_git =
+        root.join(".git").exists() && env::var("PROFILE").is_ok_and(|it| it == "release");
     let git = |arguments: &[&str]| {
-        // Another repository may contain these sources.
-        root.join(".git")
-            .exists()
-            .then(|| output(Command::new("git").arg("-C").arg(root).args(arguments)))?
+        asks_git.then(|| output(Command::new("git").arg("-C").arg(root).args(arguments)))?
     };
     println!("cargo::rerun-if-env-changed=QUORATE_COMMIT");
     // This file grows with each commit and checkout.
