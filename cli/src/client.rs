@@ -4,6 +4,7 @@ pub(crate) mod admin_api;
 pub(crate) mod any_node;
 pub(crate) mod call;
 pub(crate) mod credentials;
+pub(crate) mod deployment;
 pub(crate) mod http;
 pub(crate) mod identity;
 pub(crate) mod leader;

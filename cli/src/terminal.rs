@@ -3,6 +3,7 @@
 pub(crate) mod confirm;
 pub(crate) mod escape;
 pub(crate) mod input;
+pub(crate) mod log_line;
 pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod signals;

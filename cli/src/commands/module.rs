@@ -1,13 +1,11 @@
 //! `quorate module` and its subcommands.
 
-mod activation;
 mod build;
 mod check;
 mod deploy;
 mod dry_run;
 mod inspect;
 mod list;
-mod log_line;
 mod logs;
 mod lookup;
 mod rollback;

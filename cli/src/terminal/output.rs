@@ -41,6 +41,11 @@ pub(crate) fn print_result<T: Serialize>(
     Ok(Exit::OK)
 }
 
+/// Returns the first digits of a hash, which are enough for people.
+pub(crate) fn short_hash(hash: &str) -> &str {
+    hash.get(..12).unwrap_or(hash)
+}
+
 /// Formats named values, one per line.
 pub(crate) fn format_fields(fields: &[(&str, String)]) -> String {
     let lines = fields.iter().map(|(name, value)| format!("{name:18}{value}"));

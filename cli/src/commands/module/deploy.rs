@@ -8,8 +8,8 @@ use quorate_core::stored_modules::hash_of;
 use quorate_node::modules::Mode;
 use quorate_schema::Schema;
 
-use super::activation::{ActivationArgs, DeployOutput, Deployment};
 use super::dry_run;
+use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::module_file::read_module;

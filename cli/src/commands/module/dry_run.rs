@@ -8,13 +8,12 @@ use quorate_node::modules::{
     AnswerDifference, DataCheckReport, DryRunReport, MigrationReport, Mode, ReplayReport,
 };
 
-use super::lookup::short_hash;
 use crate::client::admin_api::AdminClient;
 use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
-use crate::terminal::output::{format_fields, print_result};
+use crate::terminal::output::{format_fields, print_result, short_hash};
 
 /// Additional time for the migration and the comparison, which have fixed limits.
 const OTHER_PARTS_TIME: Duration = Duration::from_secs(60);

@@ -3,11 +3,10 @@
 use quorate_node::admin::{KeptModule, ModuleActivation, ModuleMigration, ModuleOverview};
 use tokio::time::Instant;
 
-use super::lookup::short_hash;
 use crate::client::topology::discover;
 use crate::error::Result;
 use crate::options::GlobalArgs;
-use crate::terminal::output::{format_table, print_result};
+use crate::terminal::output::{format_table, print_result, short_hash};
 
 pub(crate) const HELP: &str = "\
 Examples:

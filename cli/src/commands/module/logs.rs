@@ -11,15 +11,15 @@ use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::log_line::format_line;
-use super::lookup::{find_module, short_hash};
+use super::lookup::find_module;
 use crate::client::admin_api::{AdminClient, LogFilter};
 use crate::client::http::RequestError;
 use crate::client::topology::discover;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::{Format, GlobalArgs, parse_timeout};
-use crate::terminal::output::{print, print_json};
+use crate::terminal::log_line::format_line;
+use crate::terminal::output::{print, print_json, short_hash};
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\

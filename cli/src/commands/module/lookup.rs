@@ -38,11 +38,6 @@ pub(super) fn find_module(overview: &ModuleOverview, module: &str) -> Result<Str
         .hint("`quorate module list` shows versions and hashes"))
 }
 
-/// Returns the first digits of a hash, which are enough for people.
-pub(super) fn short_hash(hash: &str) -> &str {
-    hash.get(..12).unwrap_or(hash)
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use quorate_node::admin::{

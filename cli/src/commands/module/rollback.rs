@@ -3,8 +3,8 @@
 use clap::Args;
 use quorate_node::modules::Mode;
 
-use super::activation::{ActivationArgs, DeployOutput, Deployment};
 use super::lookup::find_module;
+use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;

@@ -5,11 +5,11 @@ use quorate_node::admin::{FailedActivationInfo, KeptModule, ModuleActivation, Mo
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::log_line::format_line;
 use super::lookup::find_module;
 use crate::client::topology::discover;
 use crate::error::Result;
 use crate::options::GlobalArgs;
+use crate::terminal::log_line::format_line;
 use crate::terminal::output::{format_fields, print_result};
 
 pub(crate) const HELP: &str = "\

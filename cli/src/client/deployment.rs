@@ -15,14 +15,13 @@ use quorate_schema::{Impact, Schema};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::lookup::short_hash;
 use crate::client::admin_api::AdminClient;
 use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::{GlobalArgs, parse_timeout};
 use crate::payload::read_module_argument;
-use crate::terminal::output::print_result;
+use crate::terminal::output::{print_result, short_hash};
 use crate::terminal::progress::Progress;
 
 /// Time for which one request waits for the nodes to compile the module. Between two requests, the
@@ -51,30 +50,30 @@ pub(crate) struct ActivationArgs {
 }
 
 /// A deploy or rollback that is under way.
-pub(super) struct Deployment<'a> {
+pub(crate) struct Deployment<'a> {
     args: &'a ActivationArgs,
     options: &'a GlobalArgs,
     deadline: Instant,
     /// Argument for the migration or `quorate_init`.
-    pub(super) argument: Vec<u8>,
-    pub(super) leader: LeaderClient<'a>,
+    pub(crate) argument: Vec<u8>,
+    pub(crate) leader: LeaderClient<'a>,
     progress: Progress,
 }
 
 impl<'a> Deployment<'a> {
-    pub(super) fn new(args: &'a ActivationArgs, options: &'a GlobalArgs) -> Result<Self> {
+    pub(crate) fn new(args: &'a ActivationArgs, options: &'a GlobalArgs) -> Result<Self> {
         let argument = read_module_argument(args.argument.as_deref())?;
         let deadline = Instant::now() + options.timeout + args.wait;
         let leader = LeaderClient::new(options, deadline);
         Ok(Self { args, options, deadline, argument, leader, progress: Progress::new(options) })
     }
 
-    pub(super) async fn overview(&mut self) -> Result<ModuleOverview> {
+    pub(crate) async fn overview(&mut self) -> Result<ModuleOverview> {
         self.leader.request(UnconfirmedPolicy::Retry, async |admin| admin.modules().await).await
     }
 
     /// Gets the schema of a stored module, if it has one.
-    pub(super) async fn schema(&mut self, hash: &str) -> Result<Option<Schema>> {
+    pub(crate) async fn schema(&mut self, hash: &str) -> Result<Option<Schema>> {
         let get = async |admin: AdminClient| admin.module_schema(Some(hash)).await;
         match self.leader.request(UnconfirmedPolicy::Retry, get).await {
             Ok(json) => Schema::parse(&json)
@@ -87,7 +86,7 @@ impl<'a> Deployment<'a> {
 
     /// Refuses a module that would break the clients of the active one, unless the user allows it.
     /// A module with another name is another service, with clients of its own.
-    pub(super) async fn check_clients(&mut self, active: Option<&str>, new: &Schema) -> Result<()> {
+    pub(crate) async fn check_clients(&mut self, active: Option<&str>, new: &Schema) -> Result<()> {
         let Some(active) = active else { return Ok(()) };
         let Some(old) = self.schema(active).await?.filter(|old| old.name == new.name) else {
             return Ok(());
@@ -115,7 +114,7 @@ impl<'a> Deployment<'a> {
     }
 
     /// Uploads a module. The leader skips chunks that are stored already.
-    pub(super) async fn upload(&mut self, code: &Bytes, hash: &str) -> Result<UploadedModuleInfo> {
+    pub(crate) async fn upload(&mut self, code: &Bytes, hash: &str) -> Result<UploadedModuleInfo> {
         let progress = &self.progress;
         progress.begin(chunks(code).len() as u64, "uploading the module");
         let upload = async |admin: AdminClient| {
@@ -132,7 +131,7 @@ impl<'a> Deployment<'a> {
     /// Activates the module of `output`, waits until all nodes have applied that, and prints the
     /// result. `expected` is the module that was active at the start: if another one has become
     /// active since, the leader refuses.
-    pub(super) async fn activate(
+    pub(crate) async fn activate(
         mut self,
         mode: Mode,
         expected: Option<String>,
@@ -244,17 +243,17 @@ async fn show_upload(admin: &AdminClient, hash: &str, progress: &Progress) {
 
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) struct DeployOutput {
-    pub(super) outcome: ActivationOutcome,
-    pub(super) name: String,
-    pub(super) version: String,
-    pub(super) state_version: u32,
-    pub(super) hash: String,
-    pub(super) index: String,
+pub(crate) struct DeployOutput {
+    pub(crate) outcome: ActivationOutcome,
+    pub(crate) name: String,
+    pub(crate) version: String,
+    pub(crate) state_version: u32,
+    pub(crate) hash: String,
+    pub(crate) index: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) chunks_sent: Option<u32>,
+    pub(crate) chunks_sent: Option<u32>,
     /// Nodes that have applied the activation.
-    pub(super) nodes: Vec<String>,
+    pub(crate) nodes: Vec<String>,
 }
 
 impl DeployOutput {

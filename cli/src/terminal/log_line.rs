@@ -4,7 +4,7 @@ use quorate_node::admin::{LineKind, ModuleLine};
 
 use crate::terminal::escape::one_line;
 
-pub(super) fn format_line(line: &ModuleLine) -> String {
+pub(crate) fn format_line(line: &ModuleLine) -> String {
     let known = |field: &Option<String>| field.clone().unwrap_or_else(|| "?".to_owned());
     let text = one_line(&line.text);
     match line.kind {
