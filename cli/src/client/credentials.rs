@@ -63,8 +63,6 @@ impl SessionCredentials {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a test may panic")]
-
     use super::*;
 
     const ID: &str = "0b1c2d3e-4f50-4162-8374-8596a7b8c9da";

@@ -1,5 +1,4 @@
 //! Tests of the session without I/O. Each test passes in events and time, and checks the frames.
-#![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
 mod calls;
 mod connection;

@@ -100,8 +100,6 @@ impl Transport for CurveTransport {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed test panics")]
-
     use std::collections::BTreeSet;
 
     use quorate_zmtp::{

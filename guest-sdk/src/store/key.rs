@@ -228,8 +228,6 @@ tuple!(A, B, C);
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use std::fmt::Debug;
 
     use super::*;

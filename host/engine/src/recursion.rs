@@ -400,8 +400,6 @@ fn remove_leaves(
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     /// Returns the indices of the functions with a wrapper.

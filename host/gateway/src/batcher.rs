@@ -257,8 +257,6 @@ impl Batch {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
     use quorate_core::entry::CommandHeader;
     use quorate_protocol::{Generation, RequestId};

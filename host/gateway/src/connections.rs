@@ -276,8 +276,6 @@ impl PendingUsage {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     const ID: ConnectionId = ConnectionId(1);

@@ -81,8 +81,6 @@ fn raft_config(cluster_name: &str, timing: &Timing) -> Result<Arc<openraft::Conf
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     /// By itself, openraft would purge entries that a follower or a flush still needs.

@@ -165,8 +165,6 @@ fn decode(body: &[u8]) -> Result<BTreeMap<(u64, u32), Skipped>, DecodeError> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
     use crate::memory_disk::MemoryDisk;
 

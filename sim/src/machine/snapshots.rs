@@ -135,8 +135,6 @@ fn unwritable(error: std::io::Error) -> Problem {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     fn state(values: &[(&str, &str)]) -> InMemoryState {

@@ -248,8 +248,6 @@ fn unsent_outcome(job: &Job, error: &CallError) -> Result<(JobOutcome, Option<St
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     #[test]

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::fs;

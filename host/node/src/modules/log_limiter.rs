@@ -55,8 +55,6 @@ impl<D: DiagnosticSink> DiagnosticSink for ModuleLogLimiter<D> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use std::sync::{Arc, Mutex};
 
     use quorate_core::module::ModuleHash;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::FutureExt;

@@ -78,8 +78,6 @@ impl UnansweredAppends {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use std::pin::pin;
 
     use futures::FutureExt;

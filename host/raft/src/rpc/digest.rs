@@ -50,8 +50,6 @@ pub(crate) fn decode_digest(body: &[u8]) -> Result<Digest, Error> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     #[test]

@@ -133,8 +133,6 @@ pub(in super::super) fn decode_announcement(body: &[u8]) -> Result<Member, Error
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     #[test]

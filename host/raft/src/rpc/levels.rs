@@ -26,8 +26,6 @@ pub(crate) fn decode_levels(body: &[u8]) -> Result<FeatureLevels, Error> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     #[test]

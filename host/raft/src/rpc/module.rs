@@ -77,8 +77,6 @@ pub fn asked_ready(body: &[u8]) -> Result<ModuleHash, Error> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     #[test]

@@ -1,7 +1,5 @@
 //! The messages between nodes, as release 386b63d sends and expects them.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 use openraft::entry::EntryPayload;
 use quorate_core::module::ModuleHash;
 use quorate_core::records::FeatureLevels;

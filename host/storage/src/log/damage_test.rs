@@ -1,7 +1,5 @@
 //! A damaged `raft.redb` must give the right data, or an error that names the file.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
 use redb::ReadableTable;

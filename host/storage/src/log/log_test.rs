@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 
@@ -71,12 +69,12 @@ async fn queued_writes_share_a_transaction_and_complete_in_order() {
         let order = order.clone();
         let done = move |result: io::Result<()>| {
             result.unwrap();
-            order.lock().unwrap().push(index);
+            order.lock().push(index);
         };
         log.append(vec![entry(1, index, 10)], done).await.unwrap();
     }
     log.save_vote(vote(1)).await.unwrap();
-    assert_eq!(*order.lock().unwrap(), [0, 1, 2, 3, 4]);
+    assert_eq!(*order.lock(), [0, 1, 2, 3, 4]);
     assert_eq!(commits(&log), 1);
     assert_eq!(log.stats().entries.load(Ordering::Relaxed), 5);
 }

@@ -3,8 +3,6 @@
 //! After a power loss, the log must be in the state after some call. That call must not be earlier
 //! than the last acknowledged one.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use proptest::prelude::*;
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
@@ -131,7 +129,7 @@ impl Run {
         let sequence = self.models.len() as u64;
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
-                *acknowledged.lock().unwrap() = sequence;
+                *acknowledged.lock() = sequence;
             }
         };
         self.log.append(entries.clone(), done).await?;
@@ -151,7 +149,7 @@ impl Run {
                 self.now.vote = Some(vote);
                 self.log.save_vote(vote).await.unwrap();
                 self.note();
-                *self.acknowledged.lock().unwrap() = self.log.newest_sequence();
+                *self.acknowledged.lock() = self.log.newest_sequence();
                 assert_eq!(self.log.vote(), Some(vote));
             }
             Step::Committed { back } => {
@@ -231,7 +229,7 @@ impl Run {
             drop(try_open(&self.disk, &self.config));
             cut(&self.disk, &mut self.random);
         }
-        let acknowledged = *self.acknowledged.lock().unwrap() as usize;
+        let acknowledged = *self.acknowledged.lock() as usize;
         let durable = self.log.shared().progress.borrow().durable as usize;
         assert!(acknowledged <= durable);
         let models = std::mem::take(&mut self.models);
@@ -260,7 +258,7 @@ impl Run {
     fn reopen(&mut self) {
         self.log = open(&self.disk, &self.config);
         self.models = vec![self.now.clone()];
-        *self.acknowledged.lock().unwrap() = 0;
+        *self.acknowledged.lock() = 0;
     }
 
     /// Reads the whole log.

@@ -1,7 +1,5 @@
 //! Tests with a failing disk, a power loss or a damaged file.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use quorate_core::state::{Order, StateView, Visit};
 
 use super::file_header::PairSummary;

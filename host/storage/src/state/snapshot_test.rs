@@ -1,7 +1,5 @@
 //! Tests that send, receive and install snapshots.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::sync::Arc;
 use std::time::Duration;
 

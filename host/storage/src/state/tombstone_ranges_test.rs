@@ -1,7 +1,5 @@
 //! Scans over many deleted keys.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -1,7 +1,5 @@
 //! Damage to the files of a snapshot during its transfer.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::sync::Arc;
 
 use super::fixture::{at, open, simulate};

@@ -152,8 +152,6 @@ fn decode(text: &str) -> Result<[u8; KEY_BYTES], KeyError> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "a failed test panics")]
-
     use super::*;
 
     /// Keys of the client in the manual of libzmq, `zmq_curve(7)`.

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use crate::test_state::{Writes, at, open, simulate};
 use quorate_storage::disk::Disk as _;
 use quorate_storage::memory_disk::MemoryDisk;
