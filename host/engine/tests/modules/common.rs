@@ -1,9 +1,9 @@
 //! Modules, states and calls for the tests.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex};
 
-use quorate_core::context::{Access, CallContext};
+use quorate_core::context::{Access, CallContext, MODULE_DATA};
+use quorate_core::memory::InMemoryState;
 use quorate_core::module::{
     CallResult, Export, Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection,
     ModuleReturn, Modules, Trap,
@@ -18,45 +18,13 @@ pub const MANIFEST: &str =
 /// Shared by most tests, because creating an engine is slow.
 pub static ENGINE: LazyLock<Engine> = LazyLock::new(|| Engine::new(Config::default()).unwrap());
 
-/// State of the module in a map.
-#[derive(Debug, Default)]
-pub struct MapState(pub BTreeMap<Vec<u8>, Value>);
-
-impl MapState {
-    /// `0x40` is the prefix of all keys of the module.
-    pub fn of(pairs: &[(&str, &str)]) -> Arc<Self> {
-        let pairs = pairs.iter().map(|(key, value)| {
-            let key = [b"\x40", key.as_bytes()].concat();
-            (key, Value::from(value.as_bytes()))
-        });
-        Arc::new(Self(pairs.collect()))
-    }
-}
-
-impl StateView for MapState {
-    fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
-        Ok(self.0.get(key).cloned())
-    }
-
-    fn scan(
-        &self,
-        start: &[u8],
-        end: Option<&[u8]>,
-        order: Order,
-        visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
-    ) -> Result<(), Fault> {
-        let inside = |key: &[u8]| key >= start && end.is_none_or(|end| key < end);
-        let mut found: Vec<_> = self.0.iter().filter(|(key, _)| inside(key)).collect();
-        if order == Order::Descending {
-            found.reverse();
-        }
-        for (key, value) in found {
-            if visit(key, value) == Visit::Stop {
-                break;
-            }
-        }
-        Ok(())
-    }
+/// Returns a state with these keys and values of the module.
+pub fn state_of(pairs: &[(&str, &str)]) -> Arc<InMemoryState> {
+    let pairs = pairs.iter().map(|(key, value)| {
+        let key = [&[MODULE_DATA], key.as_bytes()].concat();
+        (key, Value::from(value.as_bytes()))
+    });
+    Arc::new(InMemoryState(pairs.collect()))
 }
 
 /// State that fails at each access.
@@ -89,7 +57,7 @@ impl DiagnosticSink for RecordedDiagnostics {
 }
 
 pub fn writes() -> CallContext {
-    writes_over(MapState::of(&[]))
+    writes_over(state_of(&[]))
 }
 
 pub fn writes_over(state: Arc<dyn StateView>) -> CallContext {

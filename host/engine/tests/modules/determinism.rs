@@ -7,7 +7,7 @@ use quorate_engine::{Config, Engine};
 
 use crate::common::probe::{DATA, DELETE_RANGE, GET, OUT, PUT, SCAN, input};
 use crate::common::{
-    FUEL, MapState, apply, apply_function, load, module, module_with, pair, probe, writes_over,
+    FUEL, apply, apply_function, load, module, module_with, pair, probe, state_of, writes_over,
 };
 
 /// Returns name, module and input of each case.
@@ -55,7 +55,7 @@ fn cases() -> Vec<(&'static str, String, Vec<u8>)> {
 }
 
 fn run(engine: &Engine, wat: &str, input: &[u8]) -> CallResult {
-    let state = MapState::of(&[("a", "1"), ("b", "2"), ("c", "3")]);
+    let state = state_of(&[("a", "1"), ("b", "2"), ("c", "3")]);
     let hash = load(engine, wat);
     let mut instance = engine.instantiate(hash, &ModuleLimits::default()).unwrap();
     instance.call(Export::Apply, input, FUEL / 100, &mut writes_over(state)).unwrap()

@@ -39,7 +39,7 @@ fn initialisation_uses_neither_fuel_nor_query_time() {
 
         let hash = load(&ENGINE, &wat);
         let limits = ModuleLimits::default();
-        let mut context = CallContext::new(MapState::of(&[]), Access::Reads, limits.clone());
+        let mut context = CallContext::new(state_of(&[]), Access::Reads, limits.clone());
         let answer = query(&ENGINE, hash, b"", &mut context, 1_000).unwrap();
         assert_eq!(answer.outcome, Ok(ModuleReturn::Success(data.to_vec())), "{name}");
         let mut instance = ENGINE.instantiate(hash, &limits).unwrap();
@@ -79,7 +79,7 @@ fn each_instance_is_initialised_before_its_first_call() {
     let mut instance = ENGINE.instantiate(hash, &limits).unwrap();
     assert_eq!(response(&instance.call(Export::Apply, b"", fuel, &mut writes()).unwrap()), [1]);
 
-    let mut context = CallContext::new(MapState::of(&[]), Access::Reads, limits.clone());
+    let mut context = CallContext::new(state_of(&[]), Access::Reads, limits.clone());
     assert_eq!(response(&query(&ENGINE, hash, b"", &mut context, 1_000).unwrap()), [1]);
     let converted = ENGINE.payload_from_json(hash, &limits, PayloadKind::Command, "", 1_000);
     assert_eq!(response(&converted.unwrap()), [1]);

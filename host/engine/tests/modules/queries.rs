@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use crate::common::probe::{DATA, GET, OUT, PUT, input};
 use crate::common::{
-    ENGINE, MapState, apply_function, load, module, module_with, pair, probe, query, response,
+    ENGINE, apply_function, load, module, module_with, pair, probe, query, response, state_of,
 };
 
 fn reads() -> CallContext {
-    let state = MapState::of(&[("a", "1")]);
+    let state = state_of(&[("a", "1")]);
     CallContext::new(state, Access::Reads, ModuleLimits::default())
 }
 

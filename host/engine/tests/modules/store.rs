@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use crate::common::probe::{DATA, DELETE_RANGE, EMIT, GET, OUT, PUT, Probe, SCAN};
-use crate::common::{BrokenState, FUEL, MapState, probe, writes, writes_over};
+use crate::common::{BrokenState, FUEL, probe, state_of, writes, writes_over};
 use quorate_core::context::{Access, CallContext, Effect};
 use quorate_core::module::{Export, ModuleLimits, Trap};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
@@ -15,7 +15,7 @@ fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
 
 #[test]
 fn writes_are_visible_and_stay_in_the_context() {
-    let mut probe = Probe::new(writes_over(MapState::of(&[("a", "below")])));
+    let mut probe = Probe::new(writes_over(state_of(&[("a", "below")])));
     assert_eq!(probe.get("a", 5), (5, b"below".to_vec()));
     probe.put("a", "mine");
     probe.delete("b");
@@ -29,13 +29,13 @@ fn writes_are_visible_and_stay_in_the_context() {
 
 #[test]
 fn get_with_a_small_buffer_returns_only_the_size() {
-    let mut probe = Probe::new(writes_over(MapState::of(&[("a", "value")])));
+    let mut probe = Probe::new(writes_over(state_of(&[("a", "value")])));
     assert_eq!(probe.get("a", 4), (5, vec![0; 4]));
 }
 
 #[test]
 fn scan_sees_new_writes_in_both_orders() {
-    let state = MapState::of(&[("a", "1"), ("b", "2"), ("c", "3"), ("e", "5")]);
+    let state = state_of(&[("a", "1"), ("b", "2"), ("c", "3"), ("e", "5")]);
     let mut probe = Probe::new(writes_over(state));
     probe.put("b", "two");
     probe.put("d", "four");
@@ -54,7 +54,7 @@ fn scan_sees_new_writes_in_both_orders() {
 
 #[test]
 fn scan_stops_when_the_buffer_is_full() {
-    let state = MapState::of(&[("a", "1"), ("b", "22"), ("c", "3")]);
+    let state = state_of(&[("a", "1"), ("b", "22"), ("c", "3")]);
     let mut probe = Probe::new(writes_over(state));
     assert_eq!(probe.scan("", "", 0, 10, 9), (-10, vec![]));
     assert_eq!(probe.scan("", "", 0, 10, 20), (1, pairs(&[("a", "1")])));
@@ -63,7 +63,7 @@ fn scan_stops_when_the_buffer_is_full() {
 
 #[test]
 fn scan_buffer_may_overlap_the_keys() {
-    let state = MapState::of(&[("a", "1"), ("b", "2")]);
+    let state = state_of(&[("a", "1"), ("b", "2")]);
     let mut probe = Probe::new(writes_over(state));
     let parameters = [DATA, 1, DATA + 1, 1, 0, 10, DATA - 4, 64];
     let (result, _) = probe.ok(SCAN, &parameters, 0, b"ac");
@@ -72,7 +72,7 @@ fn scan_buffer_may_overlap_the_keys() {
 
 #[test]
 fn delete_range_deletes_in_order_up_to_its_limit() {
-    let state = MapState::of(&[("a", "1"), ("b", "2"), ("c", "3"), ("d", "4")]);
+    let state = state_of(&[("a", "1"), ("b", "2"), ("c", "3"), ("d", "4")]);
     let mut probe = Probe::new(writes_over(state));
     probe.put("bb", "x");
     let parameters = [DATA, 1, DATA + 1, 1, 2];
@@ -87,7 +87,7 @@ fn delete_range_deletes_in_order_up_to_its_limit() {
 fn scan_uses_fuel_for_each_deleted_key() {
     let keys: Vec<String> = (0..1_000).map(|number| format!("{number:04}")).collect();
     let state: Vec<_> = keys.iter().map(|key| (key.as_str(), "")).collect();
-    let mut probe = Probe::new(writes_over(MapState::of(&state)));
+    let mut probe = Probe::new(writes_over(state_of(&state)));
     let scan = [DATA, 0, DATA, 0, 0, 1, OUT, 64];
     let before = probe.call(SCAN, &scan, 0, b"").fuel;
     assert_eq!(probe.ok(DELETE_RANGE, &[DATA, 0, DATA, 0, 10_000], 0, b"").0, 1_000);
@@ -98,7 +98,7 @@ fn scan_uses_fuel_for_each_deleted_key() {
 #[test]
 fn reading_a_value_uses_fuel_for_its_size_even_with_a_small_buffer() {
     let mut probe =
-        Probe::new(writes_over(MapState::of(&[("large", &"x".repeat(100_000)), ("small", "x")])));
+        Probe::new(writes_over(state_of(&[("large", &"x".repeat(100_000)), ("small", "x")])));
     let large = probe.call(GET, &[DATA, 5, OUT, 0], 0, b"large").fuel;
     let small = probe.call(GET, &[DATA, 5, OUT, 1], 0, b"small").fuel;
     assert_eq!(large - small, 99_999);
@@ -174,7 +174,7 @@ fn oversized_keys_and_unknown_flags_trap() {
 #[test]
 fn read_only_context_refuses_writes_and_effects() {
     let reading =
-        || CallContext::new(MapState::of(&[("a", "1")]), Access::Reads, ModuleLimits::default());
+        || CallContext::new(state_of(&[("a", "1")]), Access::Reads, ModuleLimits::default());
     for (operation, parameters) in [
         (PUT, vec![DATA, 1, DATA, 1]),
         (probe::DELETE, vec![DATA, 1]),
