@@ -1,4 +1,4 @@
-//! Checks the table of contents of docs/, and the links in all documents.
+//! Checks the table of contents of docs/, and the links and paths in all documents.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,23 @@ fn pages() -> Vec<PathBuf> {
     ["docs", "docs/errors"].map(|folder| documents(&root().join(folder))).concat()
 }
 
-/// Returns the relative links of a document, without the section after `#`.
+/// Returns all documents, with their text.
+fn manual() -> impl Iterator<Item = (PathBuf, String)> {
+    let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md"].map(|name| root().join(name));
+    pages().into_iter().chain(top).map(|path| (path.clone(), fs::read_to_string(path).unwrap()))
+}
+
+/// Returns the relative links of a document.
 fn links(text: &str) -> Vec<&str> {
-    let links = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
+    let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     links.filter(|link| !link.is_empty() && !link.contains("://")).collect()
+}
+
+/// Returns the name by which a link refers to the heading in `line`.
+fn anchor(line: &str) -> Option<String> {
+    let title = line.strip_prefix('#')?.trim_start_matches('#').strip_prefix(' ')?;
+    let kept = title.chars().filter(|it| it.is_alphanumeric() || " -_".contains(*it));
+    Some(kept.collect::<String>().to_lowercase().replace(' ', "-"))
 }
 
 #[test]
@@ -36,15 +49,30 @@ fn summary_lists_every_page() {
 }
 
 #[test]
-fn links_lead_to_existing_files() {
-    let root = root();
-    let mut documents = pages();
-    documents.extend(["README.md", "ARCHITECTURE.md", "CHANGELOG.md"].map(|name| root.join(name)));
-    for document in documents {
-        let text = fs::read_to_string(&document).unwrap();
+fn links_lead_to_existing_files_and_headings() {
+    for (document, text) in manual() {
         for link in links(&text) {
-            let target = document.with_file_name(link);
-            assert!(target.exists(), "{} links to {link}", document.display());
+            let (file, heading) = link.split_once('#').unwrap_or((link, ""));
+            let target =
+                if file.is_empty() { document.clone() } else { document.with_file_name(file) };
+            let has_heading = || {
+                let text = fs::read_to_string(&target).unwrap();
+                text.lines().filter_map(anchor).any(|anchor| anchor == heading)
+            };
+            let exists = target.exists() && (heading.is_empty() || has_heading());
+            assert!(exists, "{} links to {link}", document.display());
+        }
+    }
+}
+
+#[test]
+fn named_source_files_exist() {
+    for (document, text) in manual() {
+        // Other paths are relative, or belong to the crate of a user.
+        let words = text.split(|it: char| it.is_whitespace() || "`(),".contains(it));
+        for path in words.filter(|word| word.contains("/src/") || word.contains("/tests/")) {
+            let is_ours = root().join(path.split('/').next().unwrap()).is_dir();
+            assert!(!is_ours || root().join(path).exists(), "{} names {path}", document.display());
         }
     }
 }

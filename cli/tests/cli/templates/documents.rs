@@ -142,26 +142,61 @@ fn example_of_a_module_works() {
 }
 
 #[test]
+fn module_of_the_readme_is_a_part_of_the_counter() {
+    let blocks = code_blocks(&document("README.md"));
+    let module = blocks.iter().find(|block| block.kind == "rust").unwrap();
+    let counter = document("modules/counter/src/lib.rs");
+    let mut lines = counter.lines();
+    for shown in module.text.lines() {
+        assert!(lines.any(|line| line.starts_with(shown)), "the counter lacks {shown:?}");
+    }
+}
+
+/// `printed N TEXT` waits until `quorate dev` has printed N lines that start with TEXT.
+const PRINTED: &str = r#"
+printed() {
+    for _ in {1..900}; do
+        [ "$(grep -c "^$2" ../dev.log)" -ge "$1" ] && return
+        kill -0 $!
+        sleep 1
+    done
+    return 1
+}
+"#;
+
+#[test]
 #[ignore = "soak"]
 fn readme_replaces_a_module() {
     let dir = CrateDir::lock("readme");
-    if !can_build(&dir, "the five commands") {
+    if !can_build(&dir, "the commands of the README") {
         return;
     }
     let readme = document("README.md");
+    // The CLI is already built, and the cluster needs no second shell.
+    let start = script(&readme).replacen("cargo install --locked --path cli", "", 1).replacen(
+        "quorate dev --watch",
+        "quorate dev --watch --offline > ../dev.log &",
+        1,
+    );
     let blocks = code_blocks(&readme);
-    let shell: Vec<_> = blocks.iter().filter(|block| block.kind == "sh").collect();
-    assert_eq!(shell.len(), 1);
-    assert_eq!(shell[0].text.lines().count(), 5, "{}", shell[0].text);
-    let script = script(&readme)
-        + "quorate call '{\"add\":5}'\n\
-           cd counter\n\
-           cargo run --quiet --package counter-client -- \"$QUORATE_ENDPOINTS\"\n";
+    let console = blocks.iter().find(|block| block.kind == "console").unwrap();
+    let (call, response) = console.text.strip_prefix("$ ").unwrap().split_once('\n').unwrap();
+    let call = call.replace(":7450", ":$((PORT + 50))");
+    let script = format!(
+        "{PRINTED}{start}
+        printed 1 ready
+        echo \"first: $({call})\"
+        sed -i 's/Ok(value)/Ok(10 * value)/' src/lib.rs
+        printed 2 'built and deployed'
+        echo \"second: $({call})\"
+        cargo run --quiet --package counter-client -- \"$QUORATE_ENDPOINTS\"\n"
+    );
     let stdout = succeeded("README.md", &bash(&dir.folder, &script));
-    assert!(stdout.contains("is active since entry"), "{stdout}");
-    let last: Vec<&str> = stdout.lines().rev().take(3).collect();
-    assert_eq!(last[2], "50", "{stdout}");
+    assert!(stdout.contains(&format!("first: {response}")), "{stdout}");
+    // The data has stayed, and the new code answers.
+    assert!(stdout.contains("second: 100\n"), "{stdout}");
     // The program adds 5, and then asks for the value.
-    assert!(last[1].starts_with("100 at log index"), "{stdout}");
-    assert_eq!(last[0], "10", "{stdout}");
+    let last: Vec<&str> = stdout.lines().rev().take(2).collect();
+    assert!(last[1].starts_with("150 at log index"), "{stdout}");
+    assert_eq!(last[0], "15", "{stdout}");
 }
