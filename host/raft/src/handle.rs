@@ -2,20 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ReadPolicy;
+use parking_lot::Mutex;
 use quorate_core::apply::EntryResult;
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::state::Fault;
 use quorate_core::{levels, query};
 use quorate_runtime::drive::{Driver, Instant};
-use quorate_storage::BoxFuture;
 use quorate_storage::state::StateStore;
 use tokio::sync::{oneshot, watch};
 
@@ -23,7 +24,7 @@ use super::machine::StateMachineAdapter;
 use super::membership::Voters;
 use super::types::{AppliedEntry, EntryBytes, Member, NodeId, TypeConfig};
 
-pub type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 
 /// A handle of this node's consensus. Cheap to clone.
 #[derive(Clone)]
@@ -190,13 +191,13 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
 impl PeerReports {
     /// Stores a report that arrived at `at`.
     pub fn heard(&self, node: NodeId, report: PeerReport, at: Instant) {
-        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.0.lock();
         reports.insert(node, (report, at));
     }
 
     /// Returns the last report, with the clock advanced to `now`.
     fn of(&self, node: NodeId, now: Instant) -> Option<PeerReport> {
-        let reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let reports = self.0.lock();
         let (report, at) = *reports.get(&node)?;
         let age = now.saturating_duration_since(at);
         let wall_us = report.wall_us + age.as_micros() as u64;
@@ -206,20 +207,20 @@ impl PeerReports {
 
 /// The time of the last append or heartbeat from each node. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct LastAppends(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
+pub(crate) struct LastAppends(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
 
 impl LastAppends {
     pub(crate) fn arrived(&self, from: NodeId, at: Instant) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(from, at);
+        self.0.lock().insert(from, at);
     }
 
     fn of(&self, node: NodeId) -> Option<Instant> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
+        self.0.lock().get(&node).copied()
     }
 }
 
 impl Consensus {
-    pub fn new(
+    pub(crate) fn new(
         raft: Raft,
         driver: Driver,
         state: StateStore,
@@ -371,8 +372,8 @@ impl Consensus {
         leader.filter(|_| self.driver.now().saturating_duration_since(heard) < age_max)
     }
 
-    pub fn last_appends(&self) -> LastAppends {
-        self.last_appends.clone()
+    pub(crate) fn last_appends(&self) -> &LastAppends {
+        &self.last_appends
     }
 
     /// On the leader: returns the members that answered less than `age_max` ago.
@@ -440,6 +441,39 @@ impl Consensus {
         metrics.snapshot.as_ref().map(|id| id.index)
     }
 
+    /// Requests a snapshot of the flushed state. [`Self::snapshot_index`] shows when it exists.
+    pub async fn build_snapshot(&self) -> Result<(), Stopped> {
+        self.raft.trigger().snapshot().await.map_err(|_| Stopped)
+    }
+
+    /// Requests a purge of the log, including the entry `up_to`, which must be in a snapshot.
+    pub async fn purge_log(&self, up_to: u64) -> Result<(), Stopped> {
+        self.raft.trigger().purge_log(up_to).await.map_err(|_| Stopped)
+    }
+
+    /// Begins to transfer leadership, and does not wait for the result. A transfer cannot be cancelled.
+    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), Stopped> {
+        self.raft.trigger().transfer_leader(to).await.map_err(|_| Stopped)
+    }
+
+    /// Keeps this node from starting elections. It still votes.
+    pub fn stop_campaigning(&self) {
+        self.raft.runtime_config().elect(false);
+    }
+
+    /// Forms a new cluster, in which all `members` vote.
+    ///
+    /// # Errors
+    /// The reason, for example that this node has a log or a vote already.
+    pub async fn initialize(&self, members: BTreeMap<NodeId, Member>) -> Result<(), String> {
+        self.raft.initialize(members).await.map_err(|error| error.to_string())
+    }
+
+    /// Returns true if this node runs, and has a log or a vote.
+    pub async fn is_initialized(&self) -> bool {
+        self.raft.is_initialized().await.unwrap_or(false)
+    }
+
     /// Reports that this node cannot read or write its files. It stops serving clients.
     pub fn fail(&self, fault: Fault) {
         self.failure.set(fault);
@@ -452,11 +486,11 @@ impl Consensus {
         Status {
             term: metrics.current_term,
             role: match metrics.state {
-                openraft::ServerState::Leader => "leader",
-                openraft::ServerState::Candidate => "candidate",
-                openraft::ServerState::Learner => "learner",
-                openraft::ServerState::Follower => "follower",
-                openraft::ServerState::Shutdown => "stopped",
+                openraft::ServerState::Leader => RaftRole::Leader,
+                openraft::ServerState::Candidate => RaftRole::Candidate,
+                openraft::ServerState::Learner => RaftRole::Learner,
+                openraft::ServerState::Follower => RaftRole::Follower,
+                openraft::ServerState::Shutdown => RaftRole::Stopped,
             },
             leader: metrics.current_leader,
             last_log_index: metrics.last_log_index,
@@ -497,7 +531,7 @@ impl Consensus {
         }
     }
 
-    pub fn raft(&self) -> &Raft {
+    pub(crate) fn raft(&self) -> &Raft {
         &self.raft
     }
 }
@@ -505,12 +539,21 @@ impl Consensus {
 /// A member that has not answered for this long counts as silent. This is a few heartbeats.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RaftRole {
+    Leader,
+    Follower,
+    Candidate,
+    /// Has no vote, or is not part of a cluster yet.
+    Learner,
+    Stopped,
+}
+
 /// State of this node, as openraft reports it.
 #[derive(Debug, Clone)]
 pub struct Status {
     pub term: u64,
-    /// `leader`, `follower`, `candidate`, `learner` or `stopped`.
-    pub role: &'static str,
+    pub role: RaftRole,
     /// The leader that this node has heard of last, however long ago.
     pub leader: Option<NodeId>,
     pub last_log_index: Option<u64>,

@@ -16,7 +16,7 @@ mod timing;
 pub mod types;
 
 pub use handle::{
-    Consensus, LastAppends, Leadership, NodeFailure, NotConfirmed, NotLeader, PeerReport,
-    PeerReports, Proposal, ProposeError, Raft, Status, Stopped,
+    Consensus, Leadership, NodeFailure, NotConfirmed, NotLeader, PeerReport, PeerReports, Proposal,
+    ProposeError, RaftRole, Status, Stopped,
 };
 pub use timing::Timing;

@@ -20,7 +20,7 @@ pub use apply_status::ApplyStatus;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::{Metrics, observe};
 use quorate_storage::LogPosition;
-use quorate_storage::log::LogStore;
+use quorate_storage::log::{LogEntry, LogStore};
 use quorate_storage::skips::Skips;
 use quorate_storage::state::{Membership, ReceivedSnapshot, StateSnapshot, StateStore};
 use stopwatch::Stopwatch;
@@ -33,7 +33,7 @@ use super::types::{
 
 mod apply_status;
 pub mod consistency_checks;
-mod stopwatch;
+pub mod stopwatch;
 
 #[cfg(test)]
 mod machine_test;
@@ -73,6 +73,16 @@ pub struct Applier {
 }
 
 impl Applier {
+    /// Applies a committed entry of the log, before consensus has started.
+    ///
+    /// # Errors
+    /// As for [`Self::apply`], or if the entry does not decode.
+    pub fn replay(&self, entry: LogEntry) -> Result<(), Fault> {
+        let entry =
+            encoding::to_raft_entry(entry).map_err(|error| Fault::new(error.to_string()))?;
+        self.apply(&entry).map(drop)
+    }
+
     /// Applies one entry.
     ///
     /// # Errors

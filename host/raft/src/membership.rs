@@ -1,13 +1,16 @@
 //! The voters and members of the Raft group, and how the leader changes them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::Precondition;
+use quorate_storage::state::{ReceivedSnapshot, StateStore};
 
 use super::handle::Consensus;
-use super::types::{LogId, Member, NodeId};
+use super::machine;
+use super::types::{LogId, Member, NodeId, StoredMembership};
 
 /// The voters. While they change there are two sets, and a decision needs a majority of both (Raft
 /// dissertation, section 4.3).
@@ -60,6 +63,30 @@ pub struct Membership {
     pub is_committed: bool,
     term: u64,
     log_id: Option<LogId>,
+}
+
+/// The membership in a file. It has no members if no cluster has written the file.
+#[derive(Debug)]
+pub struct SavedMembership {
+    pub voters: Voters,
+    pub members: BTreeMap<NodeId, Member>,
+}
+
+impl SavedMembership {
+    pub fn of_state(state: &StateStore) -> io::Result<Self> {
+        Ok(Self::new(&machine::membership(state)?))
+    }
+
+    pub fn of_snapshot(snapshot: &ReceivedSnapshot) -> io::Result<Self> {
+        Ok(Self::new(&machine::received_meta(snapshot)?.last_membership))
+    }
+
+    fn new(stored: &StoredMembership) -> Self {
+        Self {
+            voters: Voters::new(stored.membership().get_joint_config().clone()),
+            members: stored.nodes().map(|(id, member)| (*id, member.clone())).collect(),
+        }
+    }
 }
 
 /// One step of a change.

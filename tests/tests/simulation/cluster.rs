@@ -11,11 +11,11 @@ use quorate_core::records::MembershipPlan;
 use quorate_engine::Engine;
 use quorate_gateway::client_socket::ClientSocketEvent;
 use quorate_gateway::genesis::Genesis;
+use quorate_node::Members;
 use quorate_node::admin::HttpError;
 use quorate_node::config::JoinToken;
 use quorate_node::modules::ModuleLog;
-use quorate_node::Members;
-use quorate_node::{Environment, Error, RaftGroup, Settings, Tuning};
+use quorate_node::{Environment, RaftGroup, Settings, StartError, Tuning};
 use quorate_raft::membership::Membership;
 use quorate_raft::runtime::seed_thread;
 use quorate_runtime::drive::Driver;
@@ -204,7 +204,7 @@ impl Cluster {
     }
 
     /// Handles the end of a node during its start. Without an error, the node was killed.
-    fn not_started(&mut self, id: u64, error: Option<Error>) {
+    fn not_started(&mut self, id: u64, error: Option<StartError>) {
         let name = Party::Node(id);
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
         match error {
@@ -212,11 +212,11 @@ impl Cluster {
                 node.was_killed_joining = true;
                 self.trace.event(name, "was killed before it had joined");
             }
-            Some(Error::NotInvited { reason }) if node.was_killed_joining => {
+            Some(StartError::NotInvited { reason }) if node.was_killed_joining => {
                 self.trace.event(name, format_args!("needs another token: {reason}"));
                 self.nodes.remove(&id);
             }
-            Some(Error::Removed) => {
+            Some(StartError::Removed) => {
                 self.trace.event(name, "was removed");
                 self.invariants.node_removed(id);
                 self.nodes.remove(&id);
@@ -238,8 +238,8 @@ impl Cluster {
         let disk = self.nodes[&id].disk.copy();
         let (driver, _, _, started) = self.start_on(id, disk, START_TIME).await;
         match &started {
-            Some(Err(Error::RunsElsewhere { node, .. })) if *node == id => {}
-            Some(Err(Error::Removed)) => {}
+            Some(Err(StartError::RunsElsewhere { node, .. })) if *node == id => {}
+            Some(Err(StartError::Removed)) => {}
             Some(Err(error)) => {
                 self.trace
                     .violation(format!("the copy of {name} fails with another error: {error}"));
@@ -266,7 +266,8 @@ impl Cluster {
         id: u64,
         disk: MemoryDisk,
         time_max: Duration,
-    ) -> (Driver, Clients, mpsc::Sender<ClientSocketEvent>, Option<Result<RaftGroup, Error>>) {
+    ) -> (Driver, Clients, mpsc::Sender<ClientSocketEvent>, Option<Result<RaftGroup, StartError>>)
+    {
         let elapsed = self.begin.elapsed().as_micros() as u64;
         let driver = Driver::simulation(self.random.next_u64(), WALL_START_US + elapsed);
         driver.shift_wall_clock(self.nodes[&id].wall_offset_us);

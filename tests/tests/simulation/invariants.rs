@@ -31,6 +31,7 @@ use std::time::Duration;
 use quorate_client::protocol::SessionId;
 use quorate_core::query;
 use quorate_node::RaftGroup;
+use quorate_raft::RaftRole;
 use quorate_raft::{Consensus, Leadership};
 use quorate_runtime::drive::Driver;
 use quorate_storage::LogPosition;
@@ -353,7 +354,7 @@ impl Invariants {
                 let name = Party::Node(id);
                 self.trace.event(name, format_args!("{event} up to {index}"));
                 self.trace.count(event);
-                if event == "snapshot installed" && consensus.status().role == "learner" {
+                if event == "snapshot installed" && consensus.status().role == RaftRole::Learner {
                     self.trace.count("snapshot installed by a learner");
                 }
             }
@@ -364,7 +365,7 @@ impl Invariants {
         let status = consensus.status();
         let committed = status.committed_index.unwrap_or(0);
         let lag = committed.saturating_sub(status.applied_index.unwrap_or(0));
-        if status.role == "follower" && lag > crate::cluster::APPLY_LAG_MAX {
+        if status.role == RaftRole::Follower && lag > crate::cluster::APPLY_LAG_MAX {
             self.trace.count("follower refuses entries: apply is behind");
         }
         if state.is_at_capacity() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{ReadPolicy, TransferLeaderRequest};
@@ -14,14 +15,13 @@ use quorate_core::module::{ModuleHash, Modules};
 use quorate_core::query;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::{Metrics, Peer};
-use quorate_storage::BoxFuture;
 use quorate_storage::disk::Disk;
 use quorate_storage::log::LogStore;
 use quorate_storage::reserve::Reserve;
 use quorate_storage::state::{SnapshotReceiver, StateStore};
 use tokio::sync::{Mutex, oneshot, watch};
 
-use super::super::handle::{LastAppends, PeerReport, Raft};
+use super::super::handle::{Consensus, PeerReport};
 use super::super::local_node::LocalNode;
 use super::super::machine::{ApplyStatus, SnapshotData, received_meta};
 use super::super::rpc::{
@@ -45,8 +45,7 @@ pub type AddMember =
 /// The parts of the node that the service needs.
 #[derive(Clone)]
 pub struct PeerServiceDeps {
-    pub raft: Raft,
-    pub last_appends: LastAppends,
+    pub consensus: Consensus,
     pub local_node: LocalNode,
     pub log: LogStore,
     pub state: StateStore,
@@ -153,7 +152,7 @@ impl PeerService {
             return Err(refused(format!("node {} belongs to another cluster", own.node)));
         }
         {
-            let metrics = self.deps.raft.metrics();
+            let metrics = self.deps.consensus.raft().metrics();
             let metrics = metrics.borrow_watched();
             let known = metrics.membership_config.membership().get_node(&envelope.from.node);
             if known.is_some_and(|member| member.incarnation != envelope.from.incarnation) {
@@ -196,7 +195,7 @@ impl PeerService {
     fn has_removed(&self, envelope: &Envelope) -> Result<bool, Refused> {
         let cluster = self.deps.local_node.cluster();
         let from = envelope.from.node;
-        let metrics = self.deps.raft.metrics();
+        let metrics = self.deps.consensus.raft().metrics();
         let is_member = metrics.borrow_watched().membership_config.get_node(&from).is_some();
         if is_member || cluster != envelope.cluster {
             return Ok(false);
@@ -245,11 +244,15 @@ impl PeerService {
         let body = frame.slice_ref(body);
         match envelope.kind {
             Kind::Append => {
-                self.deps.last_appends.arrived(envelope.from.node, self.deps.driver.now());
+                self.deps
+                    .consensus
+                    .last_appends()
+                    .arrived(envelope.from.node, self.deps.driver.now());
                 let request = rpc::decode_append(&body).map_err(refused)?;
                 let committed = request.leader_commit.as_ref().map(|id| id.index);
                 self.deps.apply_status.note_leader_commit(committed, self.deps.driver.now());
-                let answer = self.deps.raft.append_entries(request).await.map_err(refused)?;
+                let answer =
+                    self.deps.consensus.raft().append_entries(request).await.map_err(refused)?;
                 let report = PeerReport {
                     wall_us: self.deps.driver.wall_us(),
                     has_room: !self.deps.reserve.is_low(),
@@ -259,18 +262,18 @@ impl PeerService {
             }
             Kind::Vote => {
                 let request = rpc::decode_vote_request(&body).map_err(refused)?;
-                let answer = self.deps.raft.vote(request).await.map_err(refused)?;
+                let answer = self.deps.consensus.raft().vote(request).await.map_err(refused)?;
                 Ok(rpc::encode_vote_response(&answer))
             }
             Kind::PreVote => {
                 let request = rpc::decode_vote_request(&body).map_err(refused)?;
-                let answer = self.deps.raft.pre_vote(request).await.map_err(refused)?;
+                let answer = self.deps.consensus.raft().pre_vote(request).await.map_err(refused)?;
                 Ok(rpc::encode_vote_response(&answer))
             }
             Kind::Transfer => {
                 let (from, to, last_log_id) = rpc::decode_transfer(&body).map_err(refused)?;
                 let request = TransferLeaderRequest::new(from, to, last_log_id);
-                match self.deps.raft.handle_transfer_leader(request).await {
+                match self.deps.consensus.raft().handle_transfer_leader(request).await {
                     Ok(Ok(())) => Ok(Bytes::new()),
                     Ok(Err(error)) => Err(refused(error)),
                     Err(error) => Err(refused(error)),
@@ -294,7 +297,8 @@ impl PeerService {
                 Ok(rpc::encode_digest(self.deps.apply_status.digest(index)))
             }
             Kind::ReadIndex => {
-                let read = self.deps.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+                let read =
+                    self.deps.consensus.raft().ensure_linearizable(ReadPolicy::ReadIndex).await;
                 Ok(Bytes::copy_from_slice(&read.map_err(refused)?.index().to_be_bytes()))
             }
             Kind::Levels => {
@@ -340,8 +344,13 @@ impl PeerService {
     /// transfer of its successor.
     async fn higher_vote(&self, begin: &SnapshotBegin) -> Result<Option<Vote>, Refused> {
         // The metrics may have an older vote, and the caller takes its own vote as proof that it leads.
-        let own =
-            self.deps.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(refused)?;
+        let own = self
+            .deps
+            .consensus
+            .raft()
+            .with_raft_state(|state| *state.vote_ref())
+            .await
+            .map_err(refused)?;
         Ok((own > begin.vote).then_some(own))
     }
 
@@ -414,7 +423,7 @@ impl PeerService {
         let meta = received_meta(&received).map_err(refused)?;
         let index = received.position().index;
         let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(Box::new(received)) };
-        let installed = self.deps.raft.install_full_snapshot(begin.vote, snapshot);
+        let installed = self.deps.consensus.raft().install_full_snapshot(begin.vote, snapshot);
         let answer = installed.await.map_err(refused)?;
         if answer.vote != begin.vote {
             // There is another leader. The snapshot was not installed.
@@ -441,7 +450,7 @@ impl PeerService {
     }
 
     fn is_behind(&self) -> bool {
-        let metrics = self.deps.raft.metrics();
+        let metrics = self.deps.consensus.raft().metrics();
         let metrics = metrics.borrow_watched();
         let committed = metrics.local_committed.map_or(0, |id| id.index);
         let applied = metrics.last_applied.map_or(0, |id| id.index);
@@ -460,7 +469,7 @@ impl PeerService {
             let own = deps.local_node.name().node;
             // Voters begin one after the other, because candidates at the same time split the votes.
             let earlier = {
-                let metrics = deps.raft.metrics();
+                let metrics = deps.consensus.raft().metrics();
                 let metrics = metrics.borrow_watched();
                 let voters = metrics.membership_config.voter_ids();
                 voters.filter(|node| *node < own && *node != leader).count() as u32
@@ -474,10 +483,11 @@ impl PeerService {
                 let vote = state.vote_ref();
                 vote.committed && vote.leader_id.voted_for == leader
             };
-            let still_follows = deps.raft.with_raft_state(follows).await.unwrap_or(false);
+            let still_follows =
+                deps.consensus.raft().with_raft_state(follows).await.unwrap_or(false);
             if still_follows && !*deps.is_drained.borrow() && !deps.reserve.is_low() {
                 // An error means that consensus has stopped.
-                let _ = deps.raft.trigger().elect(true).await;
+                let _ = deps.consensus.raft().trigger().elect(true).await;
             }
         });
     }
@@ -495,7 +505,7 @@ impl PeerService {
     ) -> Result<BoxStream<'static, Result<Bytes, Refused>>, Refused> {
         self.admit(envelope).await?;
         let received = self.received_from(envelope);
-        let raft = self.deps.raft.clone();
+        let raft = self.deps.consensus.raft().clone();
         let (service, leader) = (Arc::clone(&self), envelope.from.node);
         let ended = stream::once(async move { service.elect_after_lease(leader) });
         let frames = frames.chain(ended.filter_map(|()| std::future::ready(None)));
@@ -504,7 +514,7 @@ impl PeerService {
             .then(move |body| {
                 let service = Arc::clone(&self);
                 received.inc_by(body.len() as u64);
-                service.deps.last_appends.arrived(leader, service.deps.driver.now());
+                service.deps.consensus.last_appends().arrived(leader, service.deps.driver.now());
                 async move {
                     let append = rpc::decode_append(&body).map_err(refused)?;
                     let committed = append.leader_commit.as_ref().map(|id| id.index);
