@@ -1,15 +1,11 @@
 //! The admin API: HTTP with JSON, for operators, their tools and monitoring. docs/admin.md lists
 //! the paths.
 //!
-//! Each file below serves one kind of resource: JSON types, handlers, and the mapping of errors to
-//! [`HttpError`].
-//!
-//! The CLI and the node may be of different releases. So a new field always has a default. A request
-//! leaves out fields that have their default, and a node refuses fields that it does not know. A
-//! reader of a response ignores unknown fields and values.
+//! `api` has the JSON types. Most other files below serve one kind of resource: they have its handlers,
+//! and map its errors to [`HttpError`].
 
 mod access;
-mod code;
+pub(crate) mod api;
 mod error;
 mod hash;
 mod limits;
@@ -33,31 +29,16 @@ use axum::{Json, Router};
 
 use quorate_runtime::metrics::{CLASSIC_CONTENT_TYPE, CONTENT_TYPE};
 
-pub use crate::health::Health;
 pub use crate::tasks::members::LAG_MAX;
-pub use code::ErrorCode;
-pub use error::{ApiError, ErrorBody, HttpError};
-pub use hash::{HashAt, hash_router};
-pub use limits::{LimitChanges, LimitInfo, LimitsInfo};
-pub use members::{Done, Drain, Invitation, MemberStatus, NewMember};
-pub use modules::{
-    ARGUMENT_BYTES_MAX, ActivatedModuleInfo, ActivationOptions, FailedActivationInfo, KeptModule,
-    ModuleActivation, ModuleLine, ModuleLines, ModuleMigration, ModuleOverview, UploadedModuleInfo,
-};
-pub use payloads::{ConversionRequest, ConversionResponse, PayloadKind};
+pub use api::*;
+pub use error::HttpError;
+pub use hash::hash_router;
 pub use quorate_http::server::HttpServer;
 pub use server::serve;
-pub use sessions::{ClosedSession, LiveSessionInfo, PAGE_SESSIONS_MAX, SessionInfo, SessionPage};
-pub use snapshots::SnapshotInfo;
 pub(crate) use state::AdminState;
-pub use status::{ConsistencyCheckStatus, MemberInfo, ModuleStatus, Role, Status};
 
 use crate::compat;
 use crate::identity::seconds_left;
-pub use crate::text::{hex, unhex};
-
-/// Longest JSON body in bytes: a payload of 1 MiB in hexadecimal, or its JSON.
-const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// Serves metrics and health checks.
 pub(crate) fn health_router(state: Arc<AdminState>) -> Router {
@@ -86,6 +67,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/modules/dry-run", post(modules::dry_run))
         .route("/v1/modules/log", get(modules::log))
         .route("/v1/modules/{hash}/activate", post(modules::activate))
+        .route("/v1/modules/{hash}/check", post(modules::check))
         .route("/v1/modules/{hash}/schema", get(modules::schema))
         .route("/v1/snapshots", post(snapshots::begin))
         .route("/v1/snapshots/{id}", get(snapshots::show).delete(snapshots::end))
@@ -101,7 +83,8 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
                         /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/limits, \
                         /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
                         /v1/modules, /v1/modules/dry-run, /v1/modules/log, \
-                        /v1/modules/HASH/activate, /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
+                        /v1/modules/HASH/check, /v1/modules/HASH/activate, \
+                        /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
                         /v1/snapshots/ID/CHUNK";
             HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, "no such path").hint(hint)
         })

@@ -8,9 +8,10 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::{Map, Value, json};
 
-use crate::admin::{LimitInfo, ModuleActivation, ModuleOverview, Status};
-use crate::config::Size;
-use crate::modules::{AnswerDifference, DryRunReport, ReplayReport};
+use crate::admin::api::{
+    AnswerDifference, DryRunReport, LimitInfo, MigrationOutcome, ModuleActivation, ModuleOverview,
+    ReplayReport, Status,
+};
 
 /// Old name of `/v1/payloads/convert`.
 pub const VIEW_PATH: &str = "/v1/view";
@@ -24,7 +25,7 @@ pub(crate) const CONFIG_KEYS: &[(&str, &str, &str)] =
     &[("raft", "checkpoint-interval", "consistency-check-interval")];
 
 /// Largest `genesis.memory-max` that a configuration may have. See [`usable_memory`].
-pub(crate) const MEMORY_MAX: Size = Size::gib(4);
+pub(crate) const MEMORY_MAX_GIB: u64 = 4;
 
 /// Lowers a `memory-max` of ed451dc to the memory that an instance can get.
 pub(crate) fn usable_memory(bytes: u64) -> u64 {
@@ -121,11 +122,12 @@ pub(crate) fn into_plan(mut report: DryRunReport) -> DryRunReport {
         replay.differences.retain(|difference| place(difference).is_some());
     }
     if let Some(migration) = &mut report.migration {
-        if migration.outcome == "module-dry-run-unfinished" {
-            migration.outcome = "module-plan-unfinished".to_owned();
+        let failed = |slug: &str| MigrationOutcome::Failed(slug.to_owned());
+        if migration.outcome == failed("module-dry-run-unfinished") {
+            migration.outcome = failed("module-plan-unfinished");
         }
         if let Some(error) = report.data_check.as_ref().and_then(|check| check.error.as_ref()) {
-            migration.outcome = "module-data-unreadable".to_owned();
+            migration.outcome = failed("module-data-unreadable");
             migration.message = Some(format!("the new module cannot read the data: {error}"));
         }
     }
@@ -135,7 +137,7 @@ pub(crate) fn into_plan(mut report: DryRunReport) -> DryRunReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::modules::{DataCheckReport, MigrationReport};
+    use crate::admin::api::{DataCheckReport, MigrationReport};
 
     #[test]
     fn plan_shows_commands_with_their_place_and_unreadable_data_as_a_failure() {
@@ -143,7 +145,7 @@ mod tests {
         let differences = vec![difference("1003:4"), difference(r#"{"get":1}"#)];
         let error = Some("no field".to_owned());
         let report = DryRunReport {
-            migration: Some(MigrationReport { outcome: "success".into(), ..Default::default() }),
+            migration: Some(MigrationReport::default()),
             data_check: Some(DataCheckReport { error, ..Default::default() }),
             replay: Some(ReplayReport { differing: 2, differences, ..Default::default() }),
             ..Default::default()

@@ -18,7 +18,7 @@ use quorate_storage::skips::Skips;
 use quorate_storage::state::StateStore;
 
 use crate::health::ReachedMembers;
-use crate::raft_group::Settings;
+use crate::settings::Settings;
 
 /// The parts of a running node. Cheap to clone.
 #[derive(Debug, Clone)]

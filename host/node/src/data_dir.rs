@@ -12,7 +12,8 @@ use quorate_storage::log::{self, Commit, CommitObserver, ExpectedIdentity, LogSt
 use quorate_storage::marker_file;
 use quorate_storage::state::StateStore;
 
-use crate::raft_group::{Error, Tuning};
+use crate::settings::Tuning;
+use crate::start::error::StartError;
 
 pub(crate) const LOG_FILE: &str = log::FILE;
 pub(crate) const STATE_FILE: &str = "state.redb";
@@ -33,16 +34,16 @@ pub(crate) const SECOND_CLUSTER: &str = "this node began with an empty data dire
 /// Refuses a data directory that a node must not start with.
 ///
 /// # Errors
-/// [`Error::Marked`], or any I/O error.
-pub(crate) fn check_markers(disk: &dyn Disk) -> Result<(), Error> {
+/// [`StartError::Marked`], or any I/O error.
+pub(crate) fn check_markers(disk: &dyn Disk) -> Result<(), StartError> {
     if disk.exists(RESTORING_FILE)? {
-        return Err(Error::Marked(
+        return Err(StartError::Marked(
             "`quorate snapshot restore` failed or was interrupted in this data directory. Run it again. For a \
              new cluster without data, empty the directory instead",
         ));
     }
     if disk.exists(SECOND_CLUSTER_FILE)? {
-        return Err(Error::Marked(SECOND_CLUSTER));
+        return Err(StartError::Marked(SECOND_CLUSTER));
     }
     Ok(())
 }
@@ -68,7 +69,7 @@ pub(crate) fn difference(index: u64) -> Fault {
 ///
 /// # Errors
 /// If the log cannot be read.
-pub(crate) fn node_id(disk: &dyn Disk) -> Result<Option<NodeId>, Error> {
+pub(crate) fn node_id(disk: &dyn Disk) -> Result<Option<NodeId>, StartError> {
     Ok(log::identity(disk)?.map(|identity| identity.node))
 }
 
@@ -79,12 +80,12 @@ pub(crate) async fn open(
     expected: &ExpectedIdentity,
     tuning: &Tuning,
     metrics: &Arc<Metrics>,
-) -> Result<(LogStore, StateStore), Error> {
+) -> Result<(LogStore, StateStore), StartError> {
     if let Some(index) = marker_file::read(&**disk, DIFFERS_FILE)? {
-        return Err(Error::Differs(difference(index.parse().unwrap_or(0))));
+        return Err(StartError::Differs(difference(index.parse().unwrap_or(0))));
     }
     if disk.exists(STATE_FILE)? && !disk.exists(LOG_FILE)? {
-        return Err(Error::NoLog);
+        return Err(StartError::NoLog);
     }
     let observer: Arc<dyn CommitObserver> = Arc::new(CommitTimes(Arc::clone(metrics)));
     let log = LogStore::open(driver, &**disk, expected, tuning.log.clone(), Some(observer))?;
@@ -102,7 +103,7 @@ pub(crate) async fn open(
     {
         if state.installed() != Some(applied) {
             let last = last.map_or(0, |last| last.index);
-            return Err(Error::StateAhead { applied: applied.index, last });
+            return Err(StartError::StateAhead { applied: applied.index, last });
         }
         // The process ended after it had installed a snapshot, and before it purged the log.
         log.set_purge_floor(applied.index).await?;

@@ -4,14 +4,15 @@
 //! verdict comes only from recent contact.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_raft::NotLeader;
 use quorate_raft::network::peer_client::ask_read_index;
 use quorate_raft::types::NodeId;
-use serde::{Deserialize, Serialize};
 
+use crate::admin::api::Health;
 use crate::context::NodeContext;
 
 /// Pause between two updates of the metrics.
@@ -21,27 +22,6 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Time for a majority to confirm the leader, and for this node to apply what the leader had committed.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
 const CATCH_UP_STEP: Duration = Duration::from_millis(10);
-
-/// The verdict on a node: it is healthy if it is part of a cluster that can serve.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct Health {
-    /// The leader, if the node is healthy. The status has it in a field of its own.
-    #[serde(skip)]
-    pub leader: Option<NodeId>,
-    /// The reason why the node is not healthy.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub problem: Option<String>,
-    pub voters: usize,
-    /// Voters that answer this node, including itself.
-    pub voters_answering: usize,
-}
-
-impl Health {
-    pub(crate) fn starting() -> Self {
-        Self { problem: Some("the node is still starting".to_owned()), ..Self::default() }
-    }
-}
 
 /// The members that answered when this node last asked all of them. Clones share the set.
 #[derive(Debug, Clone, Default)]
@@ -53,7 +33,7 @@ impl ReachedMembers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

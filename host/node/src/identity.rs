@@ -87,7 +87,7 @@ impl CurveAccess {
     /// Returns the client with a secret key. Clients of the HTTP API send theirs as a token, in Z85 or as
     /// [`bearer_token`] writes it.
     fn caller_with_secret(&self, secret: &str) -> Option<Caller> {
-        let bytes = || crate::text::unhex(secret)?.try_into().ok();
+        let bytes = || hex::decode(secret).ok()?.try_into().ok();
         let secret = secret.parse().ok().or_else(|| bytes().map(SecretKey::from_bytes))?;
         self.clients.get(&secret.public_key()).cloned()
     }
@@ -430,7 +430,7 @@ fn parse_clients(text: &str) -> Result<BTreeMap<PublicKey, Caller>, String> {
 
 /// Returns a client's key as a token for the HTTP API. Z85 has characters that RFC 6750 does not allow.
 pub fn bearer_token(key: &SecretKey) -> String {
-    crate::text::hex(&key.to_bytes())
+    hex::encode(key.to_bytes())
 }
 
 /// Returns true if a client or operator can have this name.

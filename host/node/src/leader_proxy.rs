@@ -18,7 +18,6 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use quorate_raft::Leadership;
-use quorate_raft::network::tcp;
 use quorate_raft::types::NodeId;
 
 /// Connections at one time. Further clients wait until they are accepted.
@@ -105,7 +104,7 @@ async fn forward(
     };
     let copied = async {
         let address = address.strip_prefix("tcp://").unwrap_or(&address);
-        let mut upstream = timeout(LEADER_WAIT_MAX, tcp::connect(address)).await??;
+        let mut upstream = timeout(LEADER_WAIT_MAX, quorate_client::connect_tcp(address)).await??;
         client.set_nodelay(true)?;
         upstream.set_nodelay(true)?;
         let (from_client, to_client) = client.split();
@@ -132,8 +131,6 @@ async fn copy_all(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>) -> io::Result<(
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use std::collections::VecDeque;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,7 @@
 //! The Quorate node: its configuration, its start and stop, the HTTP API for operators, and the
 //! upload, dry run and activation of modules.
+//!
+//! This crate is internal: its API may change in any release.
 
 pub mod admin;
 pub mod compat;
@@ -15,18 +17,19 @@ pub mod modules;
 mod node;
 mod raft_group;
 pub mod repair;
+mod settings;
 mod start;
 mod tasks;
-#[cfg(test)]
-#[path = "../../raft/src/network/test_authority.rs"]
-mod test_authority;
 #[cfg(test)]
 mod test_state;
 mod text;
 
-pub use node::{Node, StartError};
-pub use raft_group::{Environment, Error, RaftGroup, Settings, Timing, Tuning};
+pub use node::Node;
+pub use quorate_raft::Timing;
+pub use raft_group::RaftGroup;
+pub use settings::{Environment, Settings, Tuning};
 pub use start::config_check::check_config;
+pub use start::error::StartError;
 pub use tasks::members::Members;
 
 /// Stack of each thread in a node's runtime, in bytes. The threads run queries.

@@ -16,9 +16,7 @@ mod observer;
 mod readiness;
 mod upload;
 
-pub(crate) use activation::hook;
-pub use activation::{ActivatedModule, ActivationOutcome, ActivationRequest, Mode};
-pub use dry_run::{AnswerDifference, DataCheckReport, DryRunReport, MigrationReport, ReplayReport};
+pub use activation::{ActivatedModule, ActivationRequest};
 pub use error::{ActivationFailure, Error, NodeReadiness};
 pub use loader::Loader;
 pub(crate) use log::export_name;
@@ -29,3 +27,8 @@ pub use manager::ModuleManager;
 pub use observer::ModuleObserver;
 pub use readiness::Quorum;
 pub use upload::UploadedModule;
+
+pub use crate::admin::api::{
+    ActivationOutcome, AnswerDifference, DataCheckReport, DryRunReport, MigrationReport, Mode,
+    ReplayReport,
+};

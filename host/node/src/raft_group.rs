@@ -3,56 +3,46 @@
 //! `quorate serve` and the tests run the same code. Tests replace the network, the disk and the
 //! clients.
 
-use std::collections::BTreeMap;
-use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::module::Modules;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use quorate_core::query;
 use quorate_core::state::Fault;
-use quorate_engine::Engine;
-use quorate_gateway::client_socket::{ClientSocket, ClientSocketEvent};
-use quorate_gateway::genesis::{Genesis, UnusableModule};
-use quorate_gateway::query_runner::Queries;
+use quorate_gateway::converter::Converter;
+use quorate_gateway::module_queries::Queries;
 use quorate_gateway::{Gateway, GatewayDeps, GatewayHandle};
-pub use quorate_raft::Timing;
 use quorate_raft::local_node::LocalNode;
-use quorate_raft::machine::{Applier, ApplyLoopHandle, ApplyStatus};
+use quorate_raft::machine::{ApplyLoopHandle, ApplyStatus};
+use quorate_raft::network::Service;
 use quorate_raft::network::acknowledged::DurableLogEnd;
-use quorate_raft::network::other_cluster::{OtherCluster, Sighting};
+use quorate_raft::network::other_cluster::Sighting;
 use quorate_raft::network::peer_server::{PeerService, PeerServiceDeps};
-use quorate_raft::network::{Service, Transport};
-use quorate_raft::rpc::{Introduction, NodeName};
-use quorate_raft::start::{self, StartedRaft};
-use quorate_raft::types::{Member, NodeId};
+use quorate_raft::rpc::Introduction;
+use quorate_raft::start::StartedRaft;
 use quorate_raft::{Consensus, NodeFailure, NotLeader};
-use quorate_runtime::drive::{Driver, TaskHandle};
-use quorate_runtime::metrics::Metrics;
-use quorate_storage::BoxFuture;
-use quorate_storage::disk::Disk;
-use quorate_storage::log::{self, ExpectedIdentity, LogStore};
-use quorate_storage::reserve::{Needs, Reserve};
-use quorate_storage::skips::Skips;
-use quorate_storage::state::{self, StateStore};
-use tokio::sync::mpsc;
+use quorate_runtime::drive::TaskHandle;
+use quorate_storage::log::LogStore;
+use quorate_storage::reserve::Reserve;
+use quorate_storage::state::StateStore;
 
-use crate::THREAD_STACK_BYTES;
-use crate::config::JoinToken;
+use crate::admin::api::Health;
 use crate::context::NodeContext;
 use crate::data_dir;
 use crate::error_chain::ErrorChain;
-use crate::health::{self, Health, ReachedMembers};
-use crate::modules::{Loader, ManagerDeps, ModuleLog, ModuleManager, ModuleObserver};
-use crate::start::log_replay::replay;
-use crate::start::{join, stale_data_check};
+use crate::health;
+use crate::modules::{Loader, ManagerDeps, ModuleManager};
+use crate::settings::{Environment, Settings};
+use crate::start::consensus::{open_files, start_consensus};
+use crate::start::error::StartError;
 use crate::tasks::consistency_checker::ConsistencyChecker;
 use crate::tasks::contact::Contact;
 use crate::tasks::formation::Formation;
 use crate::tasks::level_upgrade::LevelUpgrader;
-use crate::tasks::maintenance::{self, Maintenance};
+use crate::tasks::maintenance::Maintenance;
 use crate::tasks::members::Members;
-use crate::tasks::{election_log, migration_steps};
+use crate::tasks::{disk_watch, election_log, leadership, migration_steps};
 
 /// Time for consensus to stop. Then the apply loop must drop its queue.
 const CONSENSUS_STOP_TIME: Duration = Duration::from_secs(1);
@@ -66,6 +56,7 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
 pub struct RaftGroup {
     pub(crate) node: NodeContext,
     members: Members,
+    converter: Converter,
     queries: Queries,
     gateway: GatewayHandle,
     module_manager: ModuleManager,
@@ -80,122 +71,30 @@ impl RaftGroup {
     /// Opens both files, applies the committed entries, and starts consensus and the gateway.
     ///
     /// # Errors
-    /// See [`Error`]. Nothing is left running.
+    /// See [`StartError`]. Nothing is left running.
     pub fn start(
         settings: Settings,
         environment: Environment,
-    ) -> BoxFuture<'static, Result<Self, Error>> {
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::open_and_run(settings, environment))
     }
 
-    async fn open_and_run(settings: Settings, environment: Environment) -> Result<Self, Error> {
+    async fn open_and_run(
+        settings: Settings,
+        environment: Environment,
+    ) -> Result<Self, StartError> {
+        let files = open_files(&settings, &environment).await?;
+        let loader = files.loader.clone();
+        let (node, raft) = start_consensus(settings, &environment, files).await?;
+        Ok(Self::run(node, raft, loader, environment))
+    }
+
+    /// Serves other nodes, clients and operators, and starts the background tasks.
+    fn run(node: NodeContext, raft: StartedRaft, loader: Loader, environment: Environment) -> Self {
+        let StartedRaft { peers, apply_thread, apply_loop, .. } = raft;
         let Environment {
-            driver,
-            disk,
-            transport,
-            client_socket,
-            client_events,
-            engine,
-            modules,
-            genesis,
-            metrics,
-            apply_status,
-            module_log,
+            driver, client_socket, client_events, engine, genesis, module_log, ..
         } = environment;
-        // Open the files, and apply the committed entries.
-        let reserve = Reserve::new(Arc::clone(&disk), settings.reserve_bytes);
-        reserve.look(Needs::default())?;
-        let skips = Skips::open(&*disk)?;
-        data_dir::check_markers(&*disk)?;
-        let expected = match &settings.join {
-            Some(token) if !disk.exists(data_dir::LOG_FILE)? => {
-                let member = settings.member.clone();
-                ExpectedIdentity::Identity(
-                    join::join(&driver, &*disk, &*transport, token, member).await?,
-                )
-            }
-            None if !settings.may_form && !disk.exists(data_dir::LOG_FILE)? => {
-                return Err(Error::NoData);
-            }
-            _ => ExpectedIdentity::Node { node: settings.node, new_incarnation: driver.random() },
-        };
-        let (log, state) =
-            data_dir::open(&driver, &disk, &expected, &settings.tuning, &metrics).await?;
-        join::forget_incarnation(&*disk)?;
-        let identity = log.identity();
-        if identity.cluster == [0; 16] {
-            if !settings.may_form {
-                return Err(Error::NoData);
-            }
-            genesis.check()?;
-        }
-        apply_status.restart_from(&state).map_err(Error::Replay)?;
-        let loader = Loader::new(driver.clone(), state.clone(), Arc::clone(&modules));
-        let applier = Applier {
-            state: state.clone(),
-            modules: Arc::clone(&modules),
-            skips: skips.clone(),
-            apply_status: Arc::clone(&apply_status),
-            metrics: Arc::clone(&metrics),
-            driver: driver.clone(),
-            observer: Arc::new(ModuleObserver {
-                state: state.clone(),
-                loader: loader.clone(),
-                module_log: module_log.clone(),
-                apply_status: Arc::clone(&apply_status),
-                metrics: Arc::clone(&metrics),
-            }),
-        };
-        replay(&log, applier.clone()).await?;
-
-        // Take part in the cluster.
-        let name = NodeName { node: settings.node, incarnation: identity.incarnation };
-        let local_node = LocalNode::new(name, identity.cluster);
-        stale_data_check::check_at_start(
-            &driver,
-            &log,
-            &state,
-            &local_node,
-            &*transport,
-            &settings,
-        )
-        .await?;
-        let failure = Arc::new(NodeFailure::default());
-        let options = start::Options {
-            cluster_name: &settings.cluster_name,
-            timing: &settings.timing,
-            stack_bytes: THREAD_STACK_BYTES,
-        };
-        let started = start::start(
-            &options,
-            &log,
-            applier,
-            local_node.clone(),
-            Arc::clone(&transport),
-            Arc::clone(&failure),
-        );
-        let StartedRaft { consensus, peers, apply_thread, apply_loop } =
-            started.await.map_err(Error::Raft)?;
-        let node = NodeContext {
-            settings: Arc::new(settings),
-            driver: driver.clone(),
-            disk,
-            log,
-            state,
-            reserve,
-            skips,
-            consensus,
-            modules,
-            local_node,
-            other_cluster: OtherCluster::default(),
-            reached: ReachedMembers::default(),
-            transport,
-            apply_status,
-            metrics,
-            failure,
-        };
-
-        // Serve other nodes, clients and operators.
         let members = Members {
             node: node.clone(),
             announced: peers.announced.clone(),
@@ -229,7 +128,7 @@ impl RaftGroup {
             log: node.log.clone(),
             skips: node.skips.clone(),
             apply_status: Arc::clone(&node.apply_status),
-            engine,
+            engine: Arc::clone(&engine),
             queries: queries.clone(),
             loader: loader.clone(),
             module_log,
@@ -240,7 +139,7 @@ impl RaftGroup {
         let maintenance = Maintenance {
             node: node.clone(),
             kept_log: peers.kept,
-            measured_peers: Default::default(),
+            gauges: Default::default(),
             is_drained: members.is_drained.subscribe(),
         };
         let checker = ConsistencyChecker { node: node.clone(), gateway: gateway_handle.clone() };
@@ -258,13 +157,14 @@ impl RaftGroup {
             driver.task(members.clone().run()),
             driver.task(contact.run()),
             driver.task(maintenance.run()),
-            driver.task(maintenance::watch_disk(node.clone())),
-            driver.task(maintenance::watch_log(node.clone())),
-            driver.task(maintenance::scrub(node.clone())),
+            driver.task(disk_watch::watch_free_space(node.clone())),
+            driver.task(disk_watch::watch_log(node.clone())),
+            driver.task(disk_watch::scrub(node.clone())),
         ];
-        Ok(Self {
+        Self {
             node,
             members,
+            converter: Converter::new(engine, driver),
             queries,
             gateway: gateway_handle,
             module_manager,
@@ -272,7 +172,7 @@ impl RaftGroup {
             apply_loop: tokio::sync::Mutex::new(apply_loop),
             tasks: Mutex::new(tasks),
             setting_limits: tokio::sync::Mutex::default(),
-        })
+        }
     }
 
     pub fn consensus(&self) -> &Consensus {
@@ -325,6 +225,10 @@ impl RaftGroup {
         &self.members
     }
 
+    pub fn converter(&self) -> &Converter {
+        &self.converter
+    }
+
     pub fn queries(&self) -> &Queries {
         &self.queries
     }
@@ -367,7 +271,7 @@ impl RaftGroup {
     /// most `time_max`.
     pub fn transfer_leadership(&self, time_max: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            maintenance::transfer_leadership(&self.node, time_max, |_| true).await;
+            leadership::transfer(&self.node, time_max, |_| true).await;
         })
     }
 
@@ -448,7 +352,7 @@ impl RaftGroup {
         apply_loop.stop();
         apply_loop.stopped().await;
         self.gateway.ended().await;
-        let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
             task.abort();
             task.ended().await;
@@ -462,8 +366,7 @@ fn peer_service(members: &Members, genesis: [u8; 32], loader: Loader) -> PeerSer
     let settings = &node.settings;
     let adding = members.clone();
     PeerService::new(PeerServiceDeps {
-        raft: node.consensus.raft().clone(),
-        last_appends: node.consensus.last_appends(),
+        consensus: node.consensus.clone(),
         local_node: node.local_node.clone(),
         log: node.log.clone(),
         state: node.state.clone(),
@@ -497,194 +400,4 @@ fn peer_service(members: &Members, genesis: [u8; 32], loader: Loader) -> PeerSer
         apply_status: Arc::clone(&node.apply_status),
         apply_lag_max: settings.tuning.apply_lag_max,
     })
-}
-
-/// The configuration of a node.
-#[derive(Debug, Clone)]
-pub struct Settings {
-    /// Id of this node.
-    pub node: NodeId,
-    /// While the cluster forms, nodes with another cluster name are refused.
-    pub cluster_name: String,
-    /// Name and addresses of this node. The incarnation is ignored, because it comes from the data
-    /// directory.
-    pub member: Member,
-    /// Addresses of the nodes that form the cluster. This node may be among them.
-    pub peers: BTreeMap<NodeId, String>,
-    /// Joins a running cluster, if the node has no data yet.
-    pub join: Option<JoinToken>,
-    /// Allows a node without data and without a token to form a new cluster.
-    pub may_form: bool,
-    pub timing: Timing,
-    /// Log kept for followers that are behind.
-    pub log_keep_bytes: u64,
-    /// Size of the file that is deleted before the disk is full. With 0 there is none.
-    pub reserve_bytes: u64,
-    pub gateway: quorate_gateway::Options,
-    pub tuning: Tuning,
-}
-
-/// Settings that operators cannot change. Tests set low limits, so that a short run reaches them.
-#[derive(Debug, Clone)]
-pub struct Tuning {
-    /// A purge leaves at least so many entries in the log.
-    pub log_entries_kept_min: u64,
-    /// Appends wait while this node has more committed entries to apply.
-    pub apply_lag_max: u64,
-    /// With zero there are no consistency checks.
-    pub consistency_check_interval: Duration,
-    /// Approximate size of the keys and values that a consistency check compares.
-    pub consistency_check_bytes: usize,
-    pub log: log::Config,
-    pub state: state::Options,
-}
-
-impl Default for Tuning {
-    fn default() -> Self {
-        Self {
-            log_entries_kept_min: 1024,
-            apply_lag_max: 256,
-            consistency_check_interval: Duration::ZERO,
-            consistency_check_bytes: 64 << 20,
-            log: log::Config::default(),
-            state: state::Options::default(),
-        }
-    }
-}
-
-/// The surroundings of a node: real ones, or those of a test.
-#[derive(Debug)]
-pub struct Environment {
-    pub driver: Driver,
-    /// The data directory.
-    pub disk: Arc<dyn Disk>,
-    /// Connects to other nodes.
-    pub transport: Arc<dyn Transport>,
-    pub client_socket: Arc<dyn ClientSocket>,
-    pub client_events: mpsc::Receiver<ClientSocketEvent>,
-    /// Runs queries.
-    pub engine: Arc<Engine>,
-    /// Runs modules for log entries. Usually the engine, but tests can add failures.
-    pub modules: Arc<dyn Modules>,
-    pub genesis: Arc<Genesis>,
-    pub metrics: Arc<Metrics>,
-    pub apply_status: Arc<ApplyStatus>,
-    pub module_log: ModuleLog,
-}
-
-/// A node did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum Error {
-    /// A new cluster needs a first module, and the configured one cannot be used.
-    #[error(transparent)]
-    Genesis(#[from] UnusableModule),
-    #[error(transparent)]
-    Log(#[from] log::Error),
-    #[error(transparent)]
-    State(#[from] state::OpenError),
-    /// Entries are missing between the log and the state.
-    #[error(
-        "state.redb has applied entry {applied}, but raft.redb ends at entry {last}. The files do \
-         not belong together: put back those that this node wrote last"
-    )]
-    StateAhead { applied: u64, last: u64 },
-    /// The data of this node differs from that of a majority.
-    #[error(transparent)]
-    Differs(Fault),
-    #[error(
-        "state.redb exists, but raft.redb is missing. Put the newest raft.redb back. Without it, \
-         this node has forgotten its votes and the last commands, and cannot take part any more"
-    )]
-    NoLog,
-    /// The node acknowledged votes or log entries that its data directory does not contain.
-    #[error(
-        "this data directory is an older copy: this node had {} log entries in term {} when it \
-         answered node {peer}, and now has {} in term {}. Put the newest data directory back. \
-         Without it, this node cannot take part any more",
-        acknowledged.entries, acknowledged.term, found.entries, found.term
-    )]
-    OlderCopy {
-        peer: NodeId,
-        /// The end of the log that this node acknowledged to the peer.
-        acknowledged: DurableLogEnd,
-        /// The end of the log in the data directory.
-        found: DurableLogEnd,
-    },
-    /// Another process with the same identity takes part in the cluster.
-    #[error(
-        "another process runs as node {node}, and serves clients at {address}. One of the two data \
-         directories is a copy. Stop the process that uses the copy, and delete the copy"
-    )]
-    RunsElsewhere {
-        node: NodeId,
-        /// Address of the other process for clients.
-        address: String,
-    },
-    #[error("cannot join the cluster: {reason}. `quorate cluster token` makes another token")]
-    NotInvited { reason: String },
-    /// The cluster goes on without this node.
-    #[error(
-        "this node was removed from the cluster. To use the server again, start it with an empty data \
-         directory and a token of `quorate cluster token`"
-    )]
-    Removed,
-    /// A member has begun a new cluster with its data.
-    #[error(
-        "`quorate repair quorum` has made node {node} the first node of another cluster, which replaces \
-         this one. To add this server to it, start it with an empty data directory and a token of \
-         `quorate cluster token`. If the repair was a mistake, stop node {node} and start this node again"
-    )]
-    Superseded { node: NodeId },
-    /// The data directory is empty, and the node may not form a cluster.
-    #[error(
-        "the data directory has no data, and cluster.form is false. Put the data directory back, restore \
-         a snapshot, or start this server with a token of `quorate cluster token --replaces`"
-    )]
-    NoData,
-    /// An earlier process has left a marker that this data directory must not be used.
-    #[error("{0}")]
-    Marked(&'static str),
-    #[error("cannot apply the committed entries of the log: {0}")]
-    Replay(Fault),
-    #[error("cannot start consensus: {0}")]
-    Raft(String),
-    #[error(transparent)]
-    Io(#[from] io::Error),
-}
-
-impl Error {
-    /// Returns true if the node would fail the same way at every start, until an operator acts.
-    pub fn needs_operator(&self) -> bool {
-        match self {
-            Self::Genesis(_)
-            | Self::StateAhead { .. }
-            | Self::Differs(_)
-            | Self::NoLog
-            | Self::OlderCopy { .. }
-            | Self::RunsElsewhere { .. }
-            | Self::NotInvited { .. }
-            | Self::Superseded { .. }
-            | Self::NoData
-            | Self::Marked(_)
-            | Self::Removed => true,
-            Self::Log(error) => matches!(
-                error,
-                log::Error::Damaged { .. }
-                    | log::Error::Format { .. }
-                    | log::Error::Gap { .. }
-                    | log::Error::OtherNode { .. }
-                    | log::Error::OtherIncarnation { .. }
-                    | log::Error::OtherCluster { .. }
-            ),
-            Self::State(error) => matches!(
-                error,
-                state::OpenError::Damaged { .. }
-                    | state::OpenError::Format { .. }
-                    | state::OpenError::Identity { .. }
-            ),
-            Self::Replay(fault) => fault.needs_operator,
-            Self::Io(error) => error.kind() == io::ErrorKind::InvalidData,
-            Self::Raft(_) => false,
-        }
-    }
 }

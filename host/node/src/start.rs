@@ -1,8 +1,16 @@
 //! The steps that a node takes before it serves.
+//!
+//! [`Node`](crate::Node) opens its `resources` and binds its `listeners`. Its
+//! [`RaftGroup`](crate::RaftGroup) then opens the files and starts `consensus`.
 
 pub(crate) mod config_check;
+pub(crate) mod consensus;
+pub(crate) mod error;
 pub(crate) mod file_descriptors;
-pub(crate) mod join;
-pub(crate) mod log_replay;
+mod genesis;
+mod join;
+pub(crate) mod listeners;
+mod log_replay;
 pub(crate) mod memory_budget;
+pub(crate) mod resources;
 pub(crate) mod stale_data_check;

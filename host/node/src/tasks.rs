@@ -1,9 +1,12 @@
-//! The background tasks of a running node.
+//! The background tasks of a running node. `RaftGroup::run` starts them.
 
 pub(crate) mod consistency_checker;
 pub(crate) mod contact;
+pub(crate) mod disk_watch;
 pub(crate) mod election_log;
 pub(crate) mod formation;
+mod gauges;
+pub(crate) mod leadership;
 pub(crate) mod level_upgrade;
 mod log_purge;
 pub(crate) mod maintenance;

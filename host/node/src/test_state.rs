@@ -1,16 +1,15 @@
 //! A state store over a disk in memory, for unit tests.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_runtime::drive::Driver;
 use quorate_storage::memory_disk::MemoryDisk;
 use quorate_storage::state::{Options, StateStore};
-use quorate_storage::{BoxFuture, Identity, LogDurability, LogPosition};
+use quorate_storage::{Identity, LogDurability, LogPosition};
 
 pub(crate) type Writes = BTreeMap<Vec<u8>, Option<Arc<[u8]>>>;
 

@@ -1,4 +1,4 @@
-//! Numbers, bytes and times as strings in JSON.
+//! Numbers and times as strings in JSON.
 //!
 //! Many JSON readers round large numbers, so ids and log indexes are strings. `#[serde(with =
 //! "text")]` does this for a `u64`, and `#[serde(with = "text::option")]` for an optional one.
@@ -6,7 +6,6 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use humantime_serde::re::humantime::format_rfc3339_millis;
-pub use quorate_http::hex::{hex, unhex};
 use serde::de::Error as _;
 use serde::{Deserialize as _, Deserializer, Serializer};
 

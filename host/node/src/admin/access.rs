@@ -13,7 +13,8 @@ use quorate_gateway::client_socket::Caller;
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use super::{ErrorBody, ErrorCode, HttpError};
+use super::api::{ErrorBody, ErrorCode};
+use super::error::HttpError;
 use crate::identity::CurveAccess;
 
 /// Target of the lines in the log, for `log.filter`.

@@ -1,16 +1,15 @@
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::io;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use quorate_gateway::client_socket::{ClientSocket, ConnectionId};
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::tls::{ANY_NODE, Tls};
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
-use quorate_storage::BoxFuture;
+use quorate_tests::authority::Authority;
 use quorate_zmtp::curve::SecretKey;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -21,7 +20,6 @@ use super::*;
 use crate::config::Config;
 use crate::identity::{CurveAccess, NodeIdentity};
 use crate::modules::ModuleLog;
-use crate::test_authority::Authority;
 use quorate_gateway::client_socket::Caller;
 
 #[derive(Debug)]
@@ -188,7 +186,7 @@ async fn hash_is_that_of_the_last_change_up_to_the_index() {
         [("?index=5", 5, 5), ("?index=6", 6, 5), ("?index=7", 7, 7), ("", 8, 7)]
     {
         let (_, body) = get(&server, &format!("/v1/hash{params}")).await;
-        let expected = HashAt { index, hash: hex(&[byte; 32]) };
+        let expected = HashAt { index, hash: hex::encode([byte; 32]) };
         assert_eq!(serde_json::from_str::<HashAt>(&body).unwrap(), expected, "{params}");
     }
     for (params, status, expected) in [
@@ -214,7 +212,7 @@ async fn hash_waits_for_an_index_to_be_applied() {
     apply_status.add_hash(9, [9; 32]);
     apply_status.set_applied(9);
     let (_, body) = request.await;
-    let expected = HashAt { index: 9, hash: hex(&[9; 32]) };
+    let expected = HashAt { index: 9, hash: hex::encode([9; 32]) };
     assert_eq!(serde_json::from_str::<HashAt>(&body).unwrap(), expected);
 }
 
@@ -254,7 +252,7 @@ struct Log(Arc<Mutex<Vec<u8>>>);
 
 impl io::Write for Log {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -265,7 +263,7 @@ impl io::Write for Log {
 
 impl Log {
     fn text(&self) -> String {
-        String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
+        String::from_utf8(self.0.lock().clone()).unwrap()
     }
 }
 

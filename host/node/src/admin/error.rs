@@ -6,43 +6,15 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use quorate_core::state::Fault;
-use serde::{Deserialize, Serialize};
-
 use quorate_raft::NotLeader;
 
-use super::ErrorCode;
+use super::api::{ApiError, ErrorBody, ErrorCode};
 
 /// An HTTP status with its JSON body. The handlers map every error of the node to this type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpError {
     status: StatusCode,
     body: ErrorBody,
-}
-
-/// The JSON of an error response.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ApiError {
-    pub error: ErrorBody,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ErrorBody {
-    /// A stable slug. docs/errors explains some of them.
-    pub code: String,
-    pub message: String,
-    /// Advice for the operator.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hint: Option<String>,
-    /// Admin address of the leader, if the request must go there.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub leader: Option<String>,
-}
-
-impl ErrorBody {
-    /// Returns `None` for the code of a module error, and for a code of a later release.
-    pub fn known_code(&self) -> Option<ErrorCode> {
-        ErrorCode::parse(&self.code)
-    }
 }
 
 impl HttpError {

@@ -8,21 +8,11 @@ use axum::routing::get;
 use axum::{Json, Router};
 use quorate_raft::machine::ApplyStatus;
 use quorate_runtime::drive::Driver;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
+use super::api::{ErrorCode, HashAt};
+use super::error::HttpError;
 use super::request::{Params, wait_time};
-use super::{ErrorCode, HttpError};
-use crate::text::{self, hex};
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct HashAt {
-    /// The entry after which the state has this hash.
-    #[serde(with = "text")]
-    pub index: u64,
-    /// Hexadecimal.
-    pub hash: String,
-}
 
 /// Serves the hashes of `apply_status`. Tests of the command line use this route without a node.
 pub fn hash_router(apply_status: Arc<ApplyStatus>, driver: Driver) -> Router {
@@ -66,5 +56,5 @@ async fn hash(
         let error = HttpError::new(StatusCode::GONE, ErrorCode::HashForgotten, message);
         return Err(error.hint("ask for a newer index"));
     };
-    Ok(Json(HashAt { index, hash: hex(hash) }))
+    Ok(Json(HashAt { index, hash: hex::encode(hash) }))
 }

@@ -1,52 +1,22 @@
 //! `/v1/limits`: shows and changes the replicated limits.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use quorate_core::entry::Operation;
-use quorate_core::limits::{InvalidLimits, LIMIT_SPECS, Limits};
+use quorate_core::limits::InvalidLimits;
 use quorate_core::query;
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_raft::ProposeError;
-use serde::{Deserialize, Serialize};
 
+use super::api::{ErrorCode, LimitChanges, LimitsInfo};
+use super::error::HttpError;
 use super::request::JsonBody;
-use super::{AdminState, ErrorCode, HttpError};
+use super::state::AdminState;
+use crate::compat;
 use crate::raft_group::RaftGroup;
-use crate::{compat, text};
-
-/// The active limits.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct LimitsInfo {
-    /// The state has at least the entries up to here. After a change: the entry that made it.
-    #[serde(with = "text")]
-    pub index: u64,
-    pub limits: Vec<LimitInfo>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
-pub struct LimitInfo {
-    pub name: String,
-    pub value: u64,
-    /// `count`, `bytes` or `milliseconds`.
-    pub unit: String,
-    /// The smallest value allowed.
-    pub min: u64,
-    /// The greatest value allowed.
-    pub max: u64,
-}
-
-/// Limits to set, by name. All others keep their values.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct LimitChanges {
-    pub set: BTreeMap<String, u64>,
-}
 
 pub(super) async fn show(
     State(admin): State<Arc<AdminState>>,
@@ -118,19 +88,6 @@ fn outcome_unknown() -> HttpError {
     let message = "the leader changed, so the limits may or may not be set";
     HttpError::unavailable(ErrorCode::OutcomeUnknown, message)
         .hint("look at the limits; setting them again does no harm")
-}
-
-impl LimitsInfo {
-    fn new(index: u64, limits: &Limits) -> Self {
-        let limits = LIMIT_SPECS.iter().map(|spec| LimitInfo {
-            name: spec.name.to_owned(),
-            value: spec.get(limits),
-            unit: spec.unit.name().to_owned(),
-            min: spec.min,
-            max: spec.max,
-        });
-        Self { index, limits: limits.collect() }
-    }
 }
 
 impl From<InvalidLimits> for HttpError {

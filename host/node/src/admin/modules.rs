@@ -15,218 +15,31 @@ use quorate_core::records::{Activation, ActivationKind, MigrationPhase};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::stored_modules;
 use quorate_engine::LogLevel;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::sync::SemaphorePermit;
 
-use super::request::{JsonBody, Params, is_default, wait_time};
-use super::{AdminState, ErrorCode, HttpError};
+use super::api::{
+    ARGUMENT_BYTES_MAX, ActivatedModuleInfo, ActivationKindInfo, ActivationOptions, CheckReport,
+    DryRunReport, ErrorCode, FailedActivationInfo, KeptModule, KeptReadiness, LineKind, LineLevel,
+    Mode, ModuleActivation, ModuleLine, ModuleLines, ModuleMigration, ModuleOverview,
+    UploadedModuleInfo,
+};
+use super::error::HttpError;
+use super::request::{JsonBody, Params, wait_time};
+use super::state::AdminState;
 use crate::modules::{
-    ActivationOutcome, ActivationRequest, DryRunReport, Error, FailedActivation, Loader, LogLine,
-    LogSelection, Mode, ModuleLog, ModuleLogEvent, Quorum, export_name,
+    ActivationRequest, Error, FailedActivation, Loader, LogLine, LogSelection, ModuleLog,
+    ModuleLogEvent, Quorum, export_name,
 };
 use crate::raft_group::RaftGroup;
-use crate::text::{self, unhex};
+use crate::text;
 
-/// Longest argument of `quorate_init` or `quorate_migrate`, in bytes.
-pub const ARGUMENT_BYTES_MAX: usize = 64 << 10;
 /// Most log lines in one response.
 const LINES_MAX: usize = 1000;
 /// Time for a dry run to check the data, unless the request has `wait-ms`.
 const CHECK_TIME_DEFAULT: Duration = Duration::from_secs(10);
 /// The whole dry run must end before the server closes its connection, after six minutes.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(240);
-
-/// The modules of the cluster, as one node sees them.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
-pub struct ModuleOverview {
-    /// The state has at least the entries up to here.
-    #[serde(with = "text")]
-    pub applied_index: u64,
-    /// Hash of the active module. Null before the first.
-    pub active: Option<String>,
-    /// Hash of the previously active module, which a rollback activates.
-    pub previous: Option<String>,
-    /// The running migration. Commands wait until it has ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub migration: Option<ModuleMigration>,
-    /// Activations, oldest first. The state keeps a limited number.
-    pub history: Vec<ModuleActivation>,
-    /// Stored modules, in order of hash.
-    pub kept: Vec<KeptModule>,
-    /// Failed activations, oldest first. Not replicated: this node saw them since its process
-    /// began.
-    pub refused: Vec<FailedActivationInfo>,
-}
-
-/// A migration that runs in steps.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ModuleMigration {
-    /// Hash of the module that becomes active if the migration succeeds.
-    pub hash: String,
-    /// Number of the next step. Steps that undo the migration count as well.
-    pub step: u32,
-    /// The migration failed or was aborted, and its writes are being undone.
-    pub undoing: bool,
-}
-
-/// An entry that activated a module.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
-pub struct ModuleActivation {
-    #[serde(with = "text")]
-    pub index: u64,
-    /// Replicated time, RFC 3339.
-    pub time: String,
-    pub hash: String,
-    pub name: String,
-    pub version: String,
-    pub state_version: u32,
-    /// `install`, `change` or `reinstall`.
-    pub activation_kind: String,
-    /// Hash of the module that was active before.
-    pub replaced: Option<String>,
-    /// The code is still stored, so the module can be activated again.
-    pub kept: bool,
-}
-
-/// A stored module.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct KeptModule {
-    pub hash: String,
-    /// Absent for a module that was never active, like the next two.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub name: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub version: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub state_version: Option<u32>,
-    /// Bytes stored so far.
-    pub bytes: u64,
-    /// Chunks stored so far.
-    pub chunks: u32,
-    pub chunks_total: u32,
-    /// On this node: `ready`, `loaded-when-needed` or `incomplete`.
-    pub readiness: String,
-}
-
-/// An activation that failed and left the state unchanged.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct FailedActivationInfo {
-    /// Index of the entry.
-    #[serde(with = "text")]
-    pub index: u64,
-    pub hash: String,
-    /// A stable slug.
-    pub code: String,
-    pub message: String,
-    /// Panics and traps that this node saw.
-    pub lines: Vec<ModuleLine>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct UploadedModuleInfo {
-    pub hash: String,
-    pub name: String,
-    pub version: String,
-    pub state_version: u32,
-    pub chunks: u32,
-    /// Chunks that this upload added. The others were stored already.
-    pub stored: u32,
-}
-
-/// Options of an activation. Every field may be absent.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct ActivationOptions {
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub mode: Mode,
-    /// Hash of the module that must be active now, or nothing is done. If absent, any module may
-    /// be.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expected: Option<String>,
-    /// Accepts a majority of ready nodes instead of all.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub force: bool,
-    /// With `force`: fails if nodes still compile the module when the time is over. The client can
-    /// then wait for them with another request.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub wait_on: bool,
-    /// Time for the nodes to get ready, at most 30 s.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub wait_ms: u64,
-    /// The argument of `quorate_init` or `quorate_migrate`, in hexadecimal.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub argument: Option<String>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ActivatedModuleInfo {
-    pub hash: String,
-    /// Index of the entry that activated the module.
-    #[serde(with = "text")]
-    pub index: u64,
-    /// `activated`, `already-active` or `migration-aborted`.
-    pub outcome: String,
-}
-
-/// Log lines of one node.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ModuleLines {
-    #[serde(with = "text")]
-    pub node: u64,
-    /// The `after` of the next request.
-    #[serde(with = "text")]
-    pub next: u64,
-    /// Oldest first.
-    pub lines: Vec<ModuleLine>,
-}
-
-/// A line that a module logged, or a panic or trap.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ModuleLine {
-    /// Counts the lines of this process from 1.
-    #[serde(with = "text")]
-    pub number: u64,
-    /// The node's clock, RFC 3339.
-    pub time: String,
-    /// Hash of the module.
-    pub module: String,
-    /// The operation, as `INDEX:POSITION` in the log. Absent for queries.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub entry: Option<String>,
-    /// `log`, `dropped`, `panic` or `trap`.
-    pub kind: String,
-    /// `error`, `warn`, `info`, `debug` or `trace`. Only for the kind `log`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub level: Option<String>,
-    /// The text of a line or panic, the slug of a trap, or the number of dropped lines.
-    pub text: String,
-    /// Source file of a `panic`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub file: Option<String>,
-    /// Line in that file.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub line: Option<u32>,
-    /// Export in which a `trap` happened.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub export: Option<String>,
-    /// The module's functions at a `trap`, innermost first.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub backtrace: Vec<String>,
-    /// Fuel that the trapped call used. Absent for queries, like `fuel_max`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fuel: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fuel_max: Option<u64>,
-}
 
 pub(super) async fn overview(
     State(admin): State<Arc<AdminState>>,
@@ -291,18 +104,34 @@ pub(super) async fn dry_run(
     Ok(Json(group.modules().dry_run(code, params.mode, argument, check_time).await?))
 }
 
-pub(super) async fn activate(
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CheckParams {
+    /// False leaves out the check of the data.
+    data: Option<bool>,
+}
+
+pub(super) async fn check(
     State(admin): State<Arc<AdminState>>,
     Path(hash): Path<String>,
+    Params(params): Params<CheckParams>,
     JsonBody(options): JsonBody<ActivationOptions>,
-) -> Result<Json<ActivatedModuleInfo>, HttpError> {
-    let argument = unhex(options.argument.as_deref().unwrap_or_default());
-    let argument = argument.ok_or_else(|| HttpError::invalid("the argument is not hexadecimal"))?;
+) -> Result<Json<CheckReport>, HttpError> {
+    let request = activation_request(&hash, &options)?;
+    Ok(Json(admin.group()?.modules().check(&request, params.data != Some(false)).await?))
+}
+
+fn activation_request(
+    hash: &str,
+    options: &ActivationOptions,
+) -> Result<ActivationRequest, HttpError> {
+    let argument = hex::decode(options.argument.as_deref().unwrap_or_default());
+    let argument = argument.map_err(|_| HttpError::invalid("the argument is not hexadecimal"))?;
     if argument.len() > ARGUMENT_BYTES_MAX {
         return Err(argument_too_long());
     }
-    let request = ActivationRequest {
-        hash: module_hash(&hash)?,
+    Ok(ActivationRequest {
+        hash: module_hash(hash)?,
         mode: options.mode,
         expected: options.expected.as_deref().map(module_hash).transpose()?,
         quorum: match (options.force, options.wait_on) {
@@ -312,17 +141,20 @@ pub(super) async fn activate(
         },
         wait: wait_time(options.wait_ms),
         argument,
-    };
+    })
+}
+
+pub(super) async fn activate(
+    State(admin): State<Arc<AdminState>>,
+    Path(hash): Path<String>,
+    JsonBody(options): JsonBody<ActivationOptions>,
+) -> Result<Json<ActivatedModuleInfo>, HttpError> {
+    let request = activation_request(&hash, &options)?;
     let activated = admin.group()?.modules().activate(&request).await?;
-    let outcome = match activated.outcome {
-        ActivationOutcome::Activated => "activated",
-        ActivationOutcome::AlreadyActive => "already-active",
-        ActivationOutcome::MigrationAborted => "migration-aborted",
-    };
     Ok(Json(ActivatedModuleInfo {
         hash: activated.hash.to_string(),
         index: activated.index,
-        outcome: outcome.to_owned(),
+        outcome: activated.outcome,
     }))
 }
 
@@ -430,7 +262,7 @@ impl From<Error> for HttpError {
 }
 
 fn module_hash(text: &str) -> Result<ModuleHash, HttpError> {
-    let hash = unhex(text).and_then(|bytes| bytes.try_into().ok()).map(ModuleHash);
+    let hash = hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok()).map(ModuleHash);
     hash.ok_or_else(|| HttpError::invalid(format!("{text} is not the SHA-256 of a module")))
 }
 
@@ -472,11 +304,11 @@ fn module_overview(
     let kept = modules.iter().map(|(hash, record)| {
         let manifest = manifests.get(hash);
         let readiness = if record.present < record.total {
-            "incomplete"
+            KeptReadiness::Incomplete
         } else if loader.is_ready(*hash) {
-            "ready"
+            KeptReadiness::Ready
         } else {
-            "loaded-when-needed"
+            KeptReadiness::LoadedWhenNeeded
         };
         KeptModule {
             hash: hash.to_string(),
@@ -486,7 +318,7 @@ fn module_overview(
             bytes: record.bytes,
             chunks: record.present,
             chunks_total: record.total,
-            readiness: readiness.to_owned(),
+            readiness,
         }
     });
     let history = activations.iter().map(|(index, activation)| {
@@ -512,9 +344,9 @@ fn module_overview(
 
 fn module_activation(index: u64, activation: &Activation, kept: bool) -> ModuleActivation {
     let activation_kind = match activation.kind {
-        ActivationKind::Install => "install",
-        ActivationKind::Change => "change",
-        ActivationKind::Reinstall => "reinstall",
+        ActivationKind::Install => ActivationKindInfo::Install,
+        ActivationKind::Change => ActivationKindInfo::Change,
+        ActivationKind::Reinstall => ActivationKindInfo::Reinstall,
     };
     ModuleActivation {
         index,
@@ -523,7 +355,7 @@ fn module_activation(index: u64, activation: &Activation, kept: bool) -> ModuleA
         name: activation.manifest.name.clone(),
         version: activation.manifest.version.clone(),
         state_version: activation.manifest.state_version,
-        activation_kind: activation_kind.to_owned(),
+        activation_kind,
         replaced: activation.replaced.map(|hash| hash.to_string()),
         kept,
     }
@@ -548,24 +380,21 @@ fn log_line(line: LogLine) -> ModuleLine {
         ..ModuleLine::default()
     };
     match line.event {
-        ModuleLogEvent::Logged { level, text } => ModuleLine {
-            kind: "log".to_owned(),
-            level: Some(level_name(level).to_owned()),
-            text,
-            ..common
-        },
+        ModuleLogEvent::Logged { level, text } => {
+            ModuleLine { kind: LineKind::Log, level: Some(line_level(level)), text, ..common }
+        }
         ModuleLogEvent::Dropped { lines } => {
-            ModuleLine { kind: "dropped".to_owned(), text: lines.to_string(), ..common }
+            ModuleLine { kind: LineKind::Dropped, text: lines.to_string(), ..common }
         }
         ModuleLogEvent::Panicked { message, file, line } => ModuleLine {
-            kind: "panic".to_owned(),
+            kind: LineKind::Panic,
             text: message,
             file: Some(file),
             line: Some(line),
             ..common
         },
         ModuleLogEvent::Trapped { trap, export, backtrace, fuel } => ModuleLine {
-            kind: "trap".to_owned(),
+            kind: LineKind::Trap,
             text: trap.slug().to_owned(),
             export: Some(export_name(export).to_owned()),
             backtrace,
@@ -576,12 +405,12 @@ fn log_line(line: LogLine) -> ModuleLine {
     }
 }
 
-fn level_name(level: LogLevel) -> &'static str {
+fn line_level(level: LogLevel) -> LineLevel {
     match level {
-        LogLevel::Error => "error",
-        LogLevel::Warn => "warn",
-        LogLevel::Info => "info",
-        LogLevel::Debug => "debug",
-        LogLevel::Trace => "trace",
+        LogLevel::Error => LineLevel::Error,
+        LogLevel::Warn => LineLevel::Warn,
+        LogLevel::Info => LineLevel::Info,
+        LogLevel::Debug => LineLevel::Debug,
+        LogLevel::Trace => LineLevel::Trace,
     }
 }

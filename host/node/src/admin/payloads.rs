@@ -8,63 +8,13 @@ use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::http::StatusCode;
 use quorate_core::state::StateView;
-use quorate_gateway::query_runner::{ConversionError, Queries};
-use serde::{Deserialize, Deserializer, Serialize};
+use quorate_gateway::converter::{ConversionError, Converter};
 use serde_json::value::RawValue;
 
-use super::{AdminState, BODY_BYTES_MAX, ErrorCode, HttpError};
-use crate::text::{self, hex, unhex};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum PayloadKind {
-    Command,
-    /// The response to a command.
-    Response,
-    Query,
-    /// The answer to a query.
-    Answer,
-    /// A request to a client.
-    Request,
-    /// An application error.
-    Error,
-}
-
-/// Asks for the payload of `json`, or for the JSON of `payload`.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct ConversionRequest {
-    pub kind: PayloadKind,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(deserialize_with = "present")]
-    pub json: Option<Box<RawValue>>,
-    /// Hexadecimal.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub payload: Option<String>,
-    /// The log entry at which `payload` was written. The module that was active there converts it.
-    /// If absent, the active module does.
-    #[serde(default, with = "text::option")]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub index: Option<u64>,
-}
-
-/// The half that the request did not have.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ConversionResponse {
-    /// Exactly as the module wrote it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(deserialize_with = "present")]
-    pub json: Option<Box<RawValue>>,
-    /// Hexadecimal.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub payload: Option<String>,
-}
-
-/// Reads a field that is present. Unlike serde's default, `null` is a value and not `None`.
-fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
-    Box::deserialize(deserializer).map(Some)
-}
+use super::api::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
+use super::error::HttpError;
+use super::request::BODY_BYTES_MAX;
+use super::state::AdminState;
 
 pub(super) async fn convert(
     State(admin): State<Arc<AdminState>>,
@@ -80,25 +30,25 @@ pub(super) async fn convert(
     let request: ConversionRequest = serde_json::from_slice(&body).map_err(HttpError::invalid)?;
     let converted = match Conversion::try_from(request)? {
         Conversion::FromJson { kind, json } => {
-            let payload = run(&admin, move |queries, view, _| queries.from_json(view, kind, &json));
-            ConversionResponse { json: None, payload: Some(hex(&payload.await?)) }
+            let (converter, view, _) = converter(&admin).await?;
+            let (_, payload) = converter.to_payload(&view, kind, &json).await?;
+            ConversionResponse { json: None, payload: Some(hex::encode(payload)) }
         }
         Conversion::ToJson { kind, payload, index } => {
             if let (Some(index), Ok(group)) = (index, admin.group()) {
                 // A client gets its response before the followers apply the entry.
                 group.apply_status().wait_briefly_for(index).await;
             }
-            let json = run(&admin, move |queries, view, applied| match index {
-                Some(index) if index > applied => Err(ConversionError::Behind(index)),
-                _ => queries.to_json(view, kind, &payload, index),
-            });
-            ConversionResponse { json: Some(module_json(json.await?)?), payload: None }
+            let (converter, view, applied) = converter(&admin).await?;
+            if let Some(index) = index.filter(|index| *index > applied) {
+                return Err(ConversionError::Behind(index).into());
+            }
+            let json = converter.to_json(&view, kind, &payload, index).await?;
+            ConversionResponse { json: Some(module_json(json)?), payload: None }
         }
     };
     Ok(Json(converted))
 }
-
-type Converted<T> = Result<T, ConversionError>;
 
 /// A valid request.
 #[derive(Debug)]
@@ -117,9 +67,8 @@ impl TryFrom<ConversionRequest> for Conversion {
                 Ok(Self::FromJson { kind, json: Box::<str>::from(json).into() })
             }
             (None, Some(payload), index) => {
-                let payload = unhex(&payload);
-                let payload =
-                    payload.ok_or_else(|| HttpError::invalid("the payload is not hexadecimal"))?;
+                let payload = hex::decode(payload)
+                    .map_err(|_| HttpError::invalid("the payload is not hexadecimal"))?;
                 Ok(Self::ToJson { kind, payload, index })
             }
             _ => Err(HttpError::invalid("give either `json`, or `payload` and perhaps `index`")),
@@ -127,20 +76,14 @@ impl TryFrom<ConversionRequest> for Conversion {
     }
 }
 
-/// Calls the module on a thread that may block. `convert` also gets the index of an applied entry.
-async fn run<T: Send + 'static>(
-    admin: &AdminState,
-    convert: impl Send + 'static + FnOnce(&Queries, &Arc<dyn StateView>, u64) -> Converted<T>,
-) -> Result<T, HttpError> {
+/// Also returns the data with the newest module, and the index of its last entry.
+async fn converter(admin: &AdminState) -> Result<(Converter, Arc<dyn StateView>, u64), HttpError> {
     // Clients wait for a module in the same way while the node starts.
     let group = admin.group().map_err(|_| ConversionError::NoModule)?;
     group.apply_status().wait_for_activation().await;
-    let queries = group.queries().clone();
     let view = group.state().view();
     let applied = view.applied_index();
-    let view: Arc<dyn StateView> = view;
-    let converted = admin.driver.blocking(move || convert(&queries, &view, applied)).await;
-    Ok(converted?)
+    Ok((group.converter().clone(), view, applied))
 }
 
 /// Checks the JSON of a module.

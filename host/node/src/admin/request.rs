@@ -7,7 +7,10 @@ use axum::extract::{FromRequest, FromRequestParts, Query, Request};
 use axum::http::request::Parts;
 use serde::de::DeserializeOwned;
 
-use super::HttpError;
+use super::error::HttpError;
+
+/// Longest JSON body in bytes: a payload of 1 MiB in hexadecimal, or its JSON.
+pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// Parameters after the `?` of a path.
 pub(super) struct Params<T>(pub(super) T);
@@ -35,11 +38,6 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
         let json: &[u8] = if body.is_empty() { b"{}" } else { body };
         serde_json::from_slice(json).map(Self).map_err(HttpError::invalid)
     }
-}
-
-/// Returns true for an optional field that a request leaves out, because older nodes may not know it.
-pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 /// Converts the `wait-ms` of a request: how long the node may take to answer.

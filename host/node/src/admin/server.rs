@@ -16,7 +16,9 @@ use quorate_runtime::drive::Driver;
 use tokio::net::TcpStream;
 
 use super::access::{self, Operator};
-use super::{BODY_BYTES_MAX, ErrorCode, HttpError};
+use super::api::ErrorCode;
+use super::error::HttpError;
+use super::request::BODY_BYTES_MAX;
 use crate::identity::NodeIdentity;
 
 pub(super) const CONNECTIONS_MAX: usize = 64;

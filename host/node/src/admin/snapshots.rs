@@ -4,7 +4,7 @@
 //! files, which tests can start from.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -12,42 +12,23 @@ use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_core::state::Fault;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::state::{SnapshotError, SnapshotReader, StateSnapshot, StateStore};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::api::{ErrorCode, SnapshotInfo};
+use super::error::HttpError;
 use super::request::Params;
-use super::{AdminState, ErrorCode, HttpError};
-use crate::text;
+use super::state::AdminState;
 
 /// Each snapshot is a file as large as the state.
 const SNAPSHOTS_MAX: usize = 2;
 /// A snapshot is deleted after this time without requests. The store deletes it after an hour in
 /// any case.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-
-/// An exported snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct SnapshotInfo {
-    #[serde(with = "text")]
-    pub node_id: u64,
-    /// Snapshots with the same id have the same bytes.
-    pub id: String,
-    /// The last entry in the snapshot.
-    #[serde(with = "text")]
-    pub index: u64,
-    #[serde(with = "text")]
-    pub term: u64,
-    /// Absent while the snapshot is being written, which takes minutes for a large state.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub chunks: Option<u64>,
-    /// Length of all chunks together. Absent for as long as `chunks`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bytes: Option<u64>,
-}
 
 #[derive(Deserialize)]
 pub(super) struct BeginParams {
@@ -221,7 +202,7 @@ impl ExportedSnapshots {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, SnapshotExport>> {
-        self.exports.lock().unwrap_or_else(PoisonError::into_inner)
+        self.exports.lock()
     }
 }
 

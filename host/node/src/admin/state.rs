@@ -11,7 +11,7 @@ use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{Metrics, Slug, TrapCode};
 use tokio::sync::{Notify, Semaphore};
 
-use super::HttpError;
+use super::error::HttpError;
 use super::snapshots::ExportedSnapshots;
 use crate::config::Config;
 use crate::identity::NodeIdentity;

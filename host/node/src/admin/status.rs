@@ -1,7 +1,7 @@
 //! `/v1/status` and `/readyz`: how the node is doing.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 use std::sync::Arc;
 
 use axum::Json;
@@ -11,149 +11,20 @@ use quorate_core::query;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::machine::consistency_checks::ConsistencyStatus;
 use quorate_raft::membership::Voters;
-use quorate_raft::types;
+use quorate_raft::{RaftRole, types};
 use quorate_runtime::build::BuildInfo;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use super::AdminState;
+use super::api::{
+    ConsistencyCheckStatus, ConsistencyOutcome, Health, MemberInfo, ModuleStatus, Role, Status,
+};
 use super::request::Params;
-use crate::health::Health;
+use super::state::AdminState;
 use crate::identity::{NodeIdentity, expiry_warning};
 use crate::raft_group::RaftGroup;
-use crate::text::{self, hex};
 
 /// A node that has more committed entries than this to apply is not ready.
 const APPLY_LAG_MAX: u64 = 1024;
-
-/// The node as it sees itself.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
-pub struct Status {
-    #[serde(with = "text")]
-    pub node_id: u64,
-    pub name: String,
-    pub cluster_name: String,
-    /// Random id of the cluster, in hexadecimal. Null until the cluster is formed.
-    pub cluster_id: Option<String>,
-    pub role: Role,
-    /// Null unless the node is healthy.
-    #[serde(with = "text::option")]
-    pub leader: Option<u64>,
-    /// Absent in older releases.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub health: Option<Health>,
-    /// An operator does not want this node to lead.
-    #[serde(default)]
-    pub drained: bool,
-    #[serde(with = "text")]
-    pub term: u64,
-    /// 0 if the log is empty, as for the next two.
-    #[serde(with = "text")]
-    pub last_log_index: u64,
-    #[serde(with = "text")]
-    pub committed_index: u64,
-    #[serde(with = "text")]
-    pub applied_index: u64,
-    /// The active module. Null before the first.
-    pub module: Option<ModuleStatus>,
-    /// Number of sessions in the state.
-    pub sessions: u64,
-    /// Members of the cluster, by id.
-    pub members: Vec<MemberInfo>,
-    /// Hash of the state at `applied_index`, in hexadecimal.
-    pub hash: String,
-    pub uptime_seconds: f64,
-    /// Version of Quorate.
-    pub version: String,
-    /// The commit from which the binary was built.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub commit: Option<String>,
-    /// Hash of the list of clients and operators. Absent without an identity.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub clients_hash: Option<String>,
-    /// A warning that the identity files on disk cannot be loaded, so that the next start would fail.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub identity: Option<String>,
-    /// A warning that another cluster uses addresses of this one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub other_cluster: Option<String>,
-    /// A warning that the disk is nearly full, or full.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub disk: Option<String>,
-    /// A warning that the certificate of this node ends soon, or has ended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub certificate: Option<String>,
-    /// Result of the newest consistency check.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consistency_check: Option<ConsistencyCheckStatus>,
-}
-
-/// The result of a consistency check, which compares the stored data of all nodes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ConsistencyCheckStatus {
-    /// The entry at which the nodes were compared.
-    #[serde(with = "text")]
-    pub index: u64,
-    /// `agrees`, `differs` if a majority has other data than this node, or `undecided` if nodes
-    /// differ and no majority has the same data.
-    pub outcome: String,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Role {
-    Leader,
-    Follower,
-    Candidate,
-    /// Receives the log and has no vote.
-    Learner,
-    /// Has stopped, or is not part of a cluster yet.
-    Stopped,
-    /// A role of a later release.
-    #[serde(other)]
-    Unknown,
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Candidate => "candidate",
-            Self::Learner => "learner",
-            Self::Stopped => "stopped",
-            Self::Unknown => "unknown",
-        })
-    }
-}
-
-/// The active module.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ModuleStatus {
-    pub name: String,
-    pub version: String,
-    pub hash: String,
-    pub state_version: u32,
-}
-
-/// A member of the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct MemberInfo {
-    #[serde(with = "text")]
-    pub id: u64,
-    /// Random id of the data directory, in hexadecimal.
-    pub incarnation: String,
-    /// Address for other nodes.
-    pub raft: String,
-    /// Address for clients.
-    pub client: String,
-    /// Address of the admin API, as `host:port`.
-    pub admin: String,
-    pub voter: bool,
-}
 
 pub(super) async fn status(State(admin): State<Arc<AdminState>>) -> Json<Status> {
     Json(admin.status())
@@ -234,7 +105,7 @@ impl AdminState {
             module: None,
             sessions: 0,
             members: Vec::new(),
-            hash: hex(&[0; 32]),
+            hash: hex::encode([0; 32]),
             uptime_seconds: self.driver.now().duration_since(self.started_at).as_secs_f64(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: Some(BuildInfo::current().commit.to_owned()),
@@ -297,15 +168,15 @@ impl AdminState {
 
 fn fill(status: &mut Status, group: &RaftGroup) {
     let cluster = group.log().identity().cluster;
-    status.cluster_id = (cluster != [0; 16]).then(|| hex(&cluster));
+    status.cluster_id = (cluster != [0; 16]).then(|| hex::encode(cluster));
     let raft = group.consensus().status();
     status.role = match raft.role {
-        "leader" => Role::Leader,
-        "follower" => Role::Follower,
-        "candidate" => Role::Candidate,
-        "learner" if raft.voters.is_empty() => Role::Stopped,
-        "learner" => Role::Learner,
-        _ => Role::Stopped,
+        RaftRole::Leader => Role::Leader,
+        RaftRole::Follower => Role::Follower,
+        RaftRole::Candidate => Role::Candidate,
+        RaftRole::Learner if raft.voters.is_empty() => Role::Stopped,
+        RaftRole::Learner => Role::Learner,
+        RaftRole::Stopped => Role::Stopped,
     };
     let health = group.health();
     status.leader = health.leader;
@@ -321,7 +192,7 @@ fn fill(status: &mut Status, group: &RaftGroup) {
     let view = group.state().view();
     if let Ok(meta) = query::meta(&*view) {
         status.sessions = meta.sessions;
-        status.hash = hex(&meta.hash);
+        status.hash = hex::encode(meta.hash);
     }
     if let Ok(Some(active)) = query::active_module(&*view) {
         status.module = Some(ModuleStatus {
@@ -337,11 +208,11 @@ fn consistency_check(apply_status: &ApplyStatus) -> Option<ConsistencyCheckStatu
     let outcome = apply_status.consistency_checks().status();
     let (index, outcome) = match *outcome.borrow() {
         ConsistencyStatus::Nothing => return None,
-        ConsistencyStatus::Agrees { index } => (index, "agrees"),
-        ConsistencyStatus::Undecided { index } => (index, "undecided"),
-        ConsistencyStatus::Differs { index } => (index, "differs"),
+        ConsistencyStatus::Agrees { index } => (index, ConsistencyOutcome::Agrees),
+        ConsistencyStatus::Undecided { index } => (index, ConsistencyOutcome::Undecided),
+        ConsistencyStatus::Differs { index } => (index, ConsistencyOutcome::Differs),
     };
-    Some(ConsistencyCheckStatus { index, outcome: outcome.to_owned() })
+    Some(ConsistencyCheckStatus { index, outcome })
 }
 
 fn members(nodes: BTreeMap<types::NodeId, types::Member>, voters: &Voters) -> Vec<MemberInfo> {
@@ -349,7 +220,7 @@ fn members(nodes: BTreeMap<types::NodeId, types::Member>, voters: &Voters) -> Ve
         .into_iter()
         .map(|(id, member)| MemberInfo {
             id,
-            incarnation: hex(&member.incarnation),
+            incarnation: hex::encode(member.incarnation),
             raft: member.raft,
             client: member.client,
             admin: member.admin,

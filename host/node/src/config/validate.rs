@@ -246,7 +246,8 @@ fn genesis(config: &Config, check: &mut Check) {
     check.within("genesis.requests-in-flight-per-session", requests, 1, 4096);
     let fuel = genesis.fuel_per_command;
     check.within("genesis.fuel-per-command", fuel, 1_000_000, 1_000_000_000_000);
-    check.within("genesis.memory-max", genesis.memory_max, Size::mib(1), compat::MEMORY_MAX);
+    let memory_max = Size::gib(compat::MEMORY_MAX_GIB);
+    check.within("genesis.memory-max", genesis.memory_max, Size::mib(1), memory_max);
     if !genesis.memory_max.get().is_multiple_of(Size::kib(64).get()) {
         let message = format!("genesis.memory-max is {}, not whole pages", genesis.memory_max);
         check.fail(&["genesis.memory-max"], message, "a page has 64KiB");

@@ -13,8 +13,6 @@ use humantime_serde::re::humantime;
 use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use serde::{Serialize, Serializer};
 
-use crate::text::{hex, unhex};
-
 /// Most nodes in `cluster.peers`.
 pub(super) const PEERS_MAX: usize = 64;
 
@@ -260,7 +258,7 @@ impl fmt::Debug for JoinToken {
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let members: Vec<String> = self.members.iter().map(HostPort::to_string).collect();
-        write!(f, "{}-{}@{}", self.node, hex(&self.secret), members.join(","))
+        write!(f, "{}-{}@{}", self.node, hex::encode(self.secret), members.join(","))
     }
 }
 
@@ -273,7 +271,7 @@ impl FromStr for JoinToken {
             let (invitation, members) = text.trim().split_once('@')?;
             let (node, secret) = invitation.split_once('-')?;
             let members = members.split(',').map(parse_host_port).collect::<Option<_>>()?;
-            let secret = unhex(secret)?.try_into().ok()?;
+            let secret = hex::decode(secret).ok()?.try_into().ok()?;
             Some(Self { node: node.parse().ok().filter(|node| *node > 0)?, secret, members })
         };
         // This error does not repeat the text, which may have a secret.

@@ -1,7 +1,5 @@
 //! The two files of a node must belong together.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -14,9 +12,10 @@ use quorate_storage::memory_disk::MemoryDisk;
 use quorate_storage::state::StateStore;
 use quorate_storage::{LogDurability, LogPosition};
 
-use crate::raft_group::{Error, Tuning};
+use crate::settings::Tuning;
+use crate::start::error::StartError;
 
-async fn open(disk: &MemoryDisk) -> Result<(LogStore, StateStore), Error> {
+async fn open(disk: &MemoryDisk) -> Result<(LogStore, StateStore), StartError> {
     // Each directory has its own incarnation.
     let seed = disk.contents("seed").map_or(0, |bytes| u64::from(bytes[0]));
     let driver = Driver::simulation(seed, 0);
@@ -33,7 +32,7 @@ fn directory(seed: u8) -> MemoryDisk {
 }
 
 /// Opens copies of the files, because the originals may still be open.
-async fn refused(disk: &MemoryDisk) -> Error {
+async fn refused(disk: &MemoryDisk) -> StartError {
     let copied = MemoryDisk::new();
     for name in disk.list().unwrap() {
         copied.place(&name, disk.contents(&name).unwrap());
@@ -67,7 +66,7 @@ async fn a_state_ahead_of_its_log_is_refused() {
     close(files).await;
     disk.place("raft.redb", older);
     let error = refused(&disk).await;
-    assert!(matches!(error, Error::StateAhead { applied: 1, last: 0 }), "{error}");
+    assert!(matches!(error, StartError::StateAhead { applied: 1, last: 0 }), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,7 +96,7 @@ async fn a_state_without_its_log_is_refused_and_a_log_without_its_state_replayed
     let log = disk.contents("raft.redb").unwrap();
     disk.remove("raft.redb").unwrap();
     let error = refused(&disk).await;
-    assert!(matches!(error, Error::NoLog), "{error}");
+    assert!(matches!(error, StartError::NoLog), "{error}");
     disk.place("raft.redb", log);
     disk.remove("state.redb").unwrap();
     let files = open(&disk).await.unwrap();

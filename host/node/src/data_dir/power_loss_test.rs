@@ -5,8 +5,6 @@
 //! lost. Writes that were not synced are kept, dropped or torn. Power may be lost again during the
 //! next start. A model knows what must be there afterwards.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -22,7 +20,8 @@ use quorate_storage::{LogDurability, LogPosition};
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
 
-use crate::raft_group::{self, Tuning};
+use crate::settings::Tuning;
+use crate::start::error::StartError;
 
 mod world;
 
@@ -105,7 +104,7 @@ impl Life {
         self.random.next_u64() % bound
     }
 
-    async fn try_start(&mut self) -> Result<Running, raft_group::Error> {
+    async fn try_start(&mut self) -> Result<Running, StartError> {
         let driver = Driver::simulation(self.random.next_u64(), 0);
         let metrics = Arc::new(Metrics::new());
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());

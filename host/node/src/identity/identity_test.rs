@@ -1,10 +1,9 @@
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
+use quorate_tests::authority::{Authority, Issued};
+
 use super::*;
-use crate::test_authority::{Authority, Issued};
 
 /// A file, a part of its error, and the change that causes the error.
 type Broken = (&'static str, &'static str, fn(&Authority, &Path));

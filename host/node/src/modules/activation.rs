@@ -9,29 +9,14 @@ use quorate_core::records::{ActiveModule, Migration, MigrationDirection, NotActi
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_core::stored_modules;
 use quorate_gateway::Proposed;
-use serde::{Deserialize, Serialize};
 
-use super::error::ActivationFailure;
+use super::error::{ActivationFailure, Error};
+use super::manager::ModuleManager;
 use super::readiness::Quorum;
-use super::{Error, ModuleManager};
+use crate::admin::api::{ActivationOutcome, Mode};
 
 /// Pause before another look at a migration whose first step is not announced yet.
 const MIGRATION_PAUSE: Duration = Duration::from_millis(10);
-
-/// Rules for replacing the active module.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Mode {
-    /// Requires an empty store, or a module of the same name.
-    #[default]
-    Auto,
-    /// Requires an empty store.
-    Install,
-    /// Requires a module of the same name, whose data is kept. The new version may be older.
-    Upgrade,
-    /// Replaces any module and deletes its data.
-    Reinstall,
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActivationRequest {
@@ -49,21 +34,12 @@ pub struct ActivationRequest {
 }
 
 /// The active module after an [`ActivationRequest`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActivatedModule {
     pub hash: ModuleHash,
     /// Index of the entry that activated it.
     pub index: u64,
     pub outcome: ActivationOutcome,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ActivationOutcome {
-    Activated,
-    /// The module was active before the request.
-    AlreadyActive,
-    /// The module was active before the request, which aborted a migration to another one.
-    MigrationAborted,
 }
 
 /// The kind of log entry that activates a module.

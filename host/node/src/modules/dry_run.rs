@@ -1,11 +1,12 @@
 //! Dry runs: what a module would do if it were activated now. Nothing enters the log.
 //!
 //! A dry run works on copies of the state in memory. First it activates the module on the newest
-//! state, with its migration. The module then decodes all values ([`DataCheckReport`]). The active
+//! state, with its migration. The module then decodes all values (`data_check`). The active
 //! and the new module also execute recent commands and queries, and their answers are compared
 //! ([`ReplayComparison`]).
 
 mod added_fields;
+mod check;
 mod data_check;
 mod replay;
 mod scratch_state;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::apply::{EntryResult, apply};
+use quorate_core::data_check::DataCheck;
 use quorate_core::entry::{DataPolicy, Entry, Operation};
 use quorate_core::keys;
 use quorate_core::limits::Limits;
@@ -29,17 +31,14 @@ use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 use quorate_core::stored_modules;
 use quorate_engine::Engine;
 use quorate_runtime::drive::Instant;
-use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::task::yield_now;
 
-use super::activation::{ActivationMethod, Mode, hook};
-use super::error::ActivationFailure;
+use super::activation::{ActivationMethod, hook};
+use super::error::{ActivationFailure, Error};
 use super::log::{FailedActivation, ModuleLog};
-use super::manager::ManagerDeps;
-use super::{Error, ModuleManager};
-use crate::text;
-pub use data_check::DataCheckReport;
+use super::manager::{ManagerDeps, ModuleManager};
+use crate::admin::api::{DryRunReport, MigrationOutcome, MigrationReport, Mode, Transition};
 use replay::ReplayComparison;
 use scratch_state::ScratchState;
 
@@ -53,126 +52,8 @@ const STACK_BYTES: usize = 16 << 20;
 /// Index of the activation and the queries of a dry run. No entry of the log has it.
 pub(super) const INDEX: u64 = u64::MAX - 1;
 
-/// The result of a dry run.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
-pub struct DryRunReport {
-    pub hash: String,
-    pub name: String,
-    pub version: String,
-    pub state_version: u32,
-    /// Length of the module.
-    pub bytes: u64,
-    pub chunks: u32,
-    /// Chunks that are not stored yet.
-    pub chunks_missing: u32,
-    /// Hash of the active module.
-    pub active: Option<String>,
-    /// Version of the active module.
-    pub active_version: Option<String>,
-    /// `none` (the module is active already), `install`, `unchanged` (the state version is the
-    /// same), `migrate`, `migrate-down` or `reinstall`.
-    pub transition: String,
-    pub migration: Option<MigrationReport>,
-    /// Null if the migration failed, or if the module has no function for the check.
-    pub data_check: Option<DataCheckReport>,
-    pub replay: Option<ReplayReport>,
-}
-
-/// The result of the migration, or of `quorate_init`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct MigrationReport {
-    /// The newest entry of the state.
-    #[serde(with = "text")]
-    pub as_of: u64,
-    /// `success`, or the slug of the reason for the failure.
-    pub outcome: String,
-    /// The reason for the failure, and its place in the module.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    pub milliseconds: f64,
-    #[serde(with = "text")]
-    pub fuel: u64,
-    #[serde(with = "text")]
-    pub fuel_max: u64,
-    /// Keys that the module looked up or scanned.
-    #[serde(with = "text")]
-    pub keys_read: u64,
-    #[serde(with = "text")]
-    pub keys_written: u64,
-    #[serde(with = "text")]
-    pub keys_deleted: u64,
-    /// Size of the module's data. Null, like the next three, if counting took too long.
-    #[serde(with = "text::option")]
-    pub keys_before: Option<u64>,
-    #[serde(with = "text::option")]
-    pub bytes_before: Option<u64>,
-    #[serde(with = "text::option")]
-    pub keys_after: Option<u64>,
-    #[serde(with = "text::option")]
-    pub bytes_after: Option<u64>,
-}
-
-/// Compares the answers of the active (`was`) and the new module (`would`).
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self", rename_all = "kebab-case")]
-pub struct ReplayReport {
-    /// The first entry after the newest flush.
-    #[serde(with = "text")]
-    pub from: u64,
-    /// The last entry that was replayed. Less than `from` if there was none.
-    #[serde(with = "text")]
-    pub to: u64,
-    /// Number of these entries that have operations.
-    pub entries: u64,
-    /// Number of their commands.
-    pub commands: u64,
-    /// Entries at which the replay had the same hash as the state.
-    pub compared_hashes: u64,
-    /// The first entry at which the hash differed. This node or the active module is not
-    /// deterministic.
-    #[serde(with = "text::option")]
-    pub diverged_at: Option<u64>,
-    /// All commands since the flush were replayed, and their hashes were the same.
-    pub complete: bool,
-    /// The reason for leaving out commands since the flush.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stopped_because: Option<String>,
-    /// Commands from before the flush that were repeated on the newest state.
-    pub repeated: u64,
-    /// Recent queries that were repeated on the newest state.
-    pub queries: u64,
-    /// Number of different answers.
-    pub differing: u64,
-    /// The first of them.
-    pub differences: Vec<AnswerDifference>,
-    /// Number of answers that only have new fields. They do not count as different.
-    #[serde(default)]
-    pub extended: u64,
-    /// The first of them.
-    #[serde(default)]
-    pub extensions: Vec<AnswerDifference>,
-    #[serde(with = "text")]
-    pub fuel_was: u64,
-    #[serde(with = "text")]
-    pub fuel_would: u64,
-    pub traps_was: u64,
-    pub traps_would: u64,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub struct AnswerDifference {
-    /// A command as INDEX:POSITION in the log, or a query as the module displays it.
-    pub to: String,
-    /// The answer of the active module, as that module displays it, or else in hexadecimal.
-    pub was: String,
-    /// The answer of the new module.
-    pub would: String,
-}
-
-/// Receives the report. It is closed if the client has gone, and the dry run then stops.
-type Reply = oneshot::Sender<Result<DryRunReport, Error>>;
+/// Is closed if the client has gone, and the dry run then stops.
+type Caller = oneshot::Sender<()>;
 
 impl ModuleManager {
     /// Tries out a module on copies of the state. One dry run at a time. Cancel-safe: a cancelled
@@ -196,22 +77,45 @@ impl ModuleManager {
         let hash = stored_modules::hash_of(&code);
         let active = self.active_module()?;
         if active.as_ref().is_some_and(|active| active.hash == hash) {
-            return self.describe(hash, &code, &manifest, active.as_ref(), "none");
+            return self.describe(hash, &code, &manifest, active.as_ref(), Transition::None);
         }
         let method = self.activation_method(mode, active.as_ref(), &manifest)?;
         let transition = transition(method, active.as_ref(), &manifest);
         let mut report = self.describe(hash, &code, &manifest, active.as_ref(), transition)?;
         let expected = active.as_ref().map(|active| active.hash);
         let operation = method.operation(expected, hash, argument);
-        let candidate = DryRunCandidate { hash, code, operation, active, limits, check_time };
-        let (reply, replied) = oneshot::channel();
+        let candidate = DryRunCandidate {
+            hash,
+            code,
+            operation,
+            active,
+            limits,
+            migration_time: MIGRATION_TIME_MAX,
+            check_time,
+            sample_time: Duration::ZERO,
+        };
         let deps = Arc::clone(&self.deps);
+        self.on_own_thread(turn, move |caller| async move {
+            DryRun::run(&deps, &candidate, &mut report, &caller).await.map(|()| report)
+        })
+        .await
+    }
+
+    /// Runs module code without blocking the node. Holds `turn` until the thread ends.
+    async fn on_own_thread<T: Send + 'static, F>(
+        &self,
+        turn: OwnedMutexGuard<()>,
+        work: impl FnOnce(Caller) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>> + Send + 'static,
+    {
+        let ((caller, _waiting), (reply, replied)) = (oneshot::channel(), oneshot::channel());
+        let work = work(caller);
         let run = async move {
-            // The next dry run must wait for the end of this thread.
             let _turn = turn;
-            let result = DryRun::run(&deps, &candidate, &mut report, &reply).await;
             // The client may have gone.
-            let _ = reply.send(result.map(|()| report));
+            let _ = reply.send(work.await);
         };
         let thread = self.deps.driver.thread("quorate-dry-run", STACK_BYTES, run);
         let thread =
@@ -227,7 +131,7 @@ impl ModuleManager {
         code: &[u8],
         manifest: &Manifest,
         active: Option<&ActiveModule>,
-        transition: &str,
+        transition: Transition,
     ) -> Result<DryRunReport, Error> {
         let chunks = u32::try_from(stored_modules::chunks(code).len()).unwrap_or(u32::MAX);
         let missing = stored_modules::missing_chunks(&*self.deps.state.view(), hash, chunks)?;
@@ -241,7 +145,7 @@ impl ModuleManager {
             chunks_missing: u32::try_from(missing.len()).unwrap_or(u32::MAX),
             active: active.map(|active| active.hash.to_string()),
             active_version: active.map(|active| active.manifest.version.clone()),
-            transition: transition.to_owned(),
+            transition,
             migration: None,
             data_check: None,
             replay: None,
@@ -253,14 +157,16 @@ fn transition(
     method: ActivationMethod,
     active: Option<&ActiveModule>,
     next: &Manifest,
-) -> &'static str {
+) -> Transition {
     match (method, active) {
-        (ActivationMethod::Reinstall(DataPolicy::Delete), _) => "reinstall",
-        (ActivationMethod::Reinstall(DataPolicy::RequireEmpty), _) | (_, None) => "install",
+        (ActivationMethod::Reinstall(DataPolicy::Delete), _) => Transition::Reinstall,
+        (ActivationMethod::Reinstall(DataPolicy::RequireEmpty), _) | (_, None) => {
+            Transition::Install
+        }
         (_, Some(active)) => match MigrationDirection::between(&active.manifest, next) {
-            Ok(Some(MigrationDirection::Up)) => "migrate",
-            Ok(Some(MigrationDirection::Down)) => "migrate-down",
-            _ => "unchanged",
+            Ok(Some(MigrationDirection::Up)) => Transition::Migrate,
+            Ok(Some(MigrationDirection::Down)) => Transition::MigrateDown,
+            _ => Transition::Unchanged,
         },
     }
 }
@@ -273,14 +179,17 @@ pub(super) struct DryRunCandidate {
     operation: Operation,
     pub(super) active: Option<ActiveModule>,
     pub(super) limits: Limits,
+    migration_time: Duration,
     /// Time for the module to decode all data.
     pub(super) check_time: Duration,
+    /// Further time in which it decodes only the first values of each remaining collection.
+    sample_time: Duration,
 }
 
 pub(super) struct DryRun<'a> {
     pub(super) deps: &'a ManagerDeps,
     pub(super) candidate: &'a DryRunCandidate,
-    reply: &'a Reply,
+    caller: &'a Caller,
     /// End of the time for the migration.
     deadline: Instant,
     pub(super) modules: IsolatedModules,
@@ -301,13 +210,13 @@ impl<'a> DryRun<'a> {
         deps: &ManagerDeps,
         candidate: &DryRunCandidate,
         report: &mut DryRunReport,
-        reply: &Reply,
+        caller: &Caller,
     ) -> Result<(), Error> {
-        let dry_run = DryRun::new(deps, candidate, reply).await?;
+        let dry_run = DryRun::new(deps, candidate, caller).await?;
         let view = deps.state.view();
         let index = view.applied_index();
         let (migration, newest) = dry_run.migrate(view, index).await?;
-        let has_migrated = migration.outcome == "success";
+        let has_migrated = migration.outcome == MigrationOutcome::Success;
         report.migration = Some(migration);
         if !has_migrated {
             return Ok(());
@@ -316,7 +225,7 @@ impl<'a> DryRun<'a> {
         if candidate.active.is_some() {
             report.replay = Some(dry_run.replay_since_flush().await?);
         }
-        report.data_check = dry_run.check_data(newest.new_state()).await?;
+        report.data_check = dry_run.check_data(newest.new_state(), DataCheck::default()).await?;
         if let Some(replay) = &mut report.replay
             && replay.diverged_at.is_none()
         {
@@ -329,7 +238,7 @@ impl<'a> DryRun<'a> {
     async fn new(
         deps: &'a ManagerDeps,
         candidate: &'a DryRunCandidate,
-        reply: &'a Reply,
+        caller: &'a Caller,
     ) -> Result<Self, Error> {
         let log = ModuleLog::new(deps.driver.clone());
         let modules = IsolatedModules { engine: Arc::clone(&deps.engine), log };
@@ -337,13 +246,13 @@ impl<'a> DryRun<'a> {
         let (hash, code) = (candidate.hash, candidate.code.clone());
         let compile = move || engine.load_ahead(hash, &code, &limits);
         deps.driver.background(compile).await??;
-        let deadline = deps.driver.now() + MIGRATION_TIME_MAX;
-        Ok(Self { deps, candidate, reply, deadline, modules })
+        let deadline = deps.driver.now() + candidate.migration_time;
+        Ok(Self { deps, candidate, caller, deadline, modules })
     }
 
     /// Returns true if the client has gone.
     pub(super) fn is_cancelled(&self) -> bool {
-        self.reply.is_closed()
+        self.caller.is_closed()
     }
 
     /// Activates the module on a copy of `view`, whose newest entry is `index`. Also returns the
@@ -363,7 +272,7 @@ impl<'a> DryRun<'a> {
         let took = self.deps.driver.now().saturating_duration_since(started);
         let mut report = MigrationReport {
             as_of: index,
-            outcome: "success".to_owned(),
+            outcome: MigrationOutcome::Success,
             milliseconds: took.as_secs_f64() * 1e3,
             fuel_max: self.candidate.limits.module.fuel_per_command,
             keys_read: copy.keys_read(),
@@ -373,13 +282,13 @@ impl<'a> DryRun<'a> {
             TrialActivation::Ended(applied) => {
                 report.fuel = applied.stats.fuel;
                 if let Some(OperationResult::NotActivated(why)) = applied.results.first() {
-                    why.slug().clone_into(&mut report.outcome);
+                    report.outcome = MigrationOutcome::Failed(why.slug().to_owned());
                     report.message = Some(self.explain(why));
                 }
                 self.measure(&*view, &copy, &mut report)?;
             }
             TrialActivation::Unfinished { steps, bytes } => {
-                "module-dry-run-unfinished".clone_into(&mut report.outcome);
+                report.outcome = MigrationOutcome::Failed("module-dry-run-unfinished".to_owned());
                 let message = format!("it did not end in {steps} steps, which wrote {bytes} bytes");
                 report.message = Some(message);
             }
@@ -390,7 +299,7 @@ impl<'a> DryRun<'a> {
 
     /// Returns the state of the newest flush with the active and with the new module, or the reason
     /// why the new one cannot be activated there.
-    pub(super) async fn at_flush(
+    async fn at_flush(
         &self,
         flushed: Arc<dyn StateView>,
     ) -> Result<Result<ReplayComparison<'_>, String>, Error> {
@@ -469,7 +378,7 @@ impl<'a> DryRun<'a> {
         Entry { time_us: 0, seed, operations: vec![operation] }
     }
 
-    pub(super) fn apply(
+    fn apply(
         &self,
         copy: &Arc<ScratchState>,
         index: u64,

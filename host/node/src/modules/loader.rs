@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_core::module::{ModuleHash, ModuleLimits, Modules};
 use quorate_core::query;
 use quorate_core::state::Fault;
@@ -210,7 +211,7 @@ impl Loader {
     }
 
     fn queue(&self) -> MutexGuard<'_, LoadQueue> {
-        self.0.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.queue.lock()
     }
 }
 

@@ -2,8 +2,9 @@
 //! newest.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_core::context::OperationId;
 use quorate_core::module::{Export, ModuleHash, Trap};
 use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink, FuelUsage, LogLevel};
@@ -177,7 +178,10 @@ impl ModuleLog {
                 ModuleLogEvent::Trapped { export, .. } => {
                     // A panic is logged right before the trap that it ends in.
                     let panic = panicked.take().filter(|panic| panic.module == line.module);
-                    if matches!(export, Export::Init | Export::Migrate | Export::MigrateDown) {
+                    if matches!(
+                        export,
+                        Export::Init | Export::Migrate | Export::MigrateDown | Export::Prepare
+                    ) {
                         failed.lines.extend(panic.cloned());
                         failed.lines.push(line.clone());
                     }
@@ -202,7 +206,7 @@ impl ModuleLog {
     }
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.0.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.kept.lock()
     }
 }
 
@@ -249,6 +253,7 @@ pub(crate) fn export_name(export: Export) -> &'static str {
         Export::CheckData => "quorate_check_data",
         Export::PayloadFromJson => "quorate_payload_from_json",
         Export::PayloadToJson => "quorate_payload_to_json",
+        Export::Prepare => "_quorate_prepare",
     }
 }
 

@@ -1,14 +1,15 @@
 //! The operations that operators run on modules.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_core::entry::Operation;
 use quorate_core::module::ModuleHash;
 use quorate_core::stored_modules;
 use quorate_engine::Engine;
-use quorate_gateway::query_runner::Queries;
+use quorate_gateway::module_queries::Queries;
 use quorate_gateway::{self as gateway, ProposalRefused, Proposed};
 use quorate_raft::Consensus;
 use quorate_raft::local_node::LocalNode;
@@ -19,7 +20,9 @@ use quorate_storage::log::LogStore;
 use quorate_storage::skips::Skips;
 use quorate_storage::state::StateStore;
 
-use super::{Error, Loader, ModuleLog};
+use super::error::Error;
+use super::loader::Loader;
+use super::log::ModuleLog;
 
 /// An upload or activation protects its module from removal for this long.
 const IN_USE_MAX: Duration = Duration::from_secs(60);
@@ -31,6 +34,8 @@ pub struct ModuleManager {
     pub(super) deps: Arc<ManagerDeps>,
     /// Held during a dry run.
     pub(super) dry_run_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Held during the check before an activation, which must not wait for a long dry run.
+    pub(super) check_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held while a module is being activated.
     pub(super) activation_turn: Arc<tokio::sync::Mutex<()>>,
     /// Modules that clients of this node uploaded or activated lately. They are not removed to make
@@ -61,6 +66,7 @@ impl ModuleManager {
         Self {
             deps: Arc::new(deps),
             dry_run_turn: Arc::default(),
+            check_turn: Arc::default(),
             activation_turn: Arc::default(),
             in_use: Arc::default(),
         }
@@ -111,14 +117,14 @@ impl ModuleManager {
     /// Protects a module from removal for [`IN_USE_MAX`].
     pub(super) fn mark_in_use(&self, hash: ModuleHash) {
         let now = self.deps.driver.now();
-        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_use = self.in_use.lock();
         in_use.retain(|_, since| now.saturating_duration_since(*since) < IN_USE_MAX);
         in_use.insert(hash, now);
     }
 
     pub(super) fn is_in_use(&self, hash: ModuleHash) -> bool {
         let now = self.deps.driver.now();
-        let in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_use = self.in_use.lock();
         let since = in_use.get(&hash);
         since.is_some_and(|since| now.saturating_duration_since(*since) < IN_USE_MAX)
     }

@@ -14,7 +14,9 @@ use quorate_raft::machine::{ApplyObserver, ApplyStatus};
 use quorate_runtime::metrics::Metrics;
 use quorate_storage::state::StateStore;
 
-use super::{FailedActivation, Loader, ModuleLog, hook};
+use super::activation::hook;
+use super::loader::Loader;
+use super::log::{FailedActivation, ModuleLog};
 
 /// Starts the compilation of new modules, and records failed activations. Runs on every node, not
 /// only on the leader.

@@ -11,7 +11,8 @@ use quorate_raft::network::{Lane, Link};
 use quorate_raft::rpc::{Kind, NodeName, Readiness, ask_ready};
 use quorate_raft::types::{Member, NodeId};
 
-use super::{Error, ModuleManager, NodeReadiness};
+use super::error::{Error, NodeReadiness};
+use super::manager::ModuleManager;
 
 /// Time that one node has to answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);

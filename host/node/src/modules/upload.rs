@@ -10,7 +10,8 @@ use quorate_core::records::{Activation, ModuleRecord};
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_core::stored_modules;
 
-use super::{Error, ModuleManager};
+use super::error::Error;
+use super::manager::ModuleManager;
 
 /// Attempts to store chunks that were removed while the others were stored.
 const ROUNDS_MAX: usize = 3;

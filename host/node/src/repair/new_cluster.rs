@@ -15,8 +15,8 @@ use quorate_core::records::MembershipPlan;
 use quorate_core::snapshot::SnapshotSource;
 use quorate_core::state::{Fault, StateView};
 use quorate_raft::encoding::only_member;
-use quorate_raft::machine;
-use quorate_raft::types::{Member, NodeId, StoredMembership};
+use quorate_raft::membership::SavedMembership;
+use quorate_raft::types::{Member, NodeId};
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
 use quorate_storage::disk::Disk;
@@ -25,7 +25,8 @@ use quorate_storage::state::{self, ReceiveError, StateStore};
 use quorate_storage::{Identity, LogPosition, marker_file, reserve};
 
 use crate::data_dir::{self, RESTORING_FILE};
-use crate::raft_group::{self, Tuning};
+use crate::settings::Tuning;
+use crate::start::error::StartError;
 use crate::text::rfc3339;
 
 /// A stopped node of a cluster that has lost the majority of its nodes.
@@ -68,7 +69,7 @@ pub enum ForkError {
     #[error("no running cluster has written this data")]
     NoCluster,
     #[error(transparent)]
-    Files(#[from] raft_group::Error),
+    Files(#[from] StartError),
     #[error(transparent)]
     Snapshot(#[from] ReceiveError),
     #[error(transparent)]
@@ -98,9 +99,9 @@ impl Survivor {
     ) -> Result<Self, ForkError> {
         let view = state.view();
         let Identity { node, cluster, .. } = log.identity();
-        let membership = machine::membership(state)?;
+        let membership = SavedMembership::of_state(state)?;
         let missing_plan = missing_plan(&*view, cluster, &membership)?;
-        let voters = membership.voter_ids().collect();
+        let voters = membership.voters.all();
         if voters == BTreeSet::from([node]) {
             return Err(ForkError::OnlyVoter { node });
         }
@@ -193,7 +194,7 @@ async fn restore_files(
     let last = received.position();
     let (cluster, view) = (received.cluster(), received.view());
     let restored = RestoredSnapshot::read(cluster, last.index, &*view)?;
-    let members = machine::received_meta(&received)?.last_membership;
+    let members = SavedMembership::of_snapshot(&received)?;
     let missing_plan = missing_plan(&*view, cluster, &members)?;
     drop(view);
 
@@ -228,15 +229,15 @@ impl RestoredSnapshot {
 fn missing_plan(
     view: &dyn StateView,
     cluster: [u8; 16],
-    membership: &StoredMembership,
+    membership: &SavedMembership,
 ) -> Result<Option<MembershipPlan>, ForkError> {
     if query::membership_plan(view)?.is_some() {
         return Ok(None);
     }
-    if cluster == [0; 16] || membership.log_id().is_none() {
+    if cluster == [0; 16] || membership.members.is_empty() {
         return Err(ForkError::NoCluster);
     }
-    Ok(Some(MembershipPlan::first(cluster, membership.nodes().map(|(node, _)| node))))
+    Ok(Some(MembershipPlan::first(cluster, membership.members.keys())))
 }
 
 /// Gives the log the id of a new cluster, and appends a membership with only this node.
@@ -264,7 +265,7 @@ async fn open(
     driver: &Driver,
     disk: &Arc<dyn Disk>,
     expected: &ExpectedIdentity,
-) -> Result<(LogStore, StateStore), raft_group::Error> {
+) -> Result<(LogStore, StateStore), StartError> {
     data_dir::open(driver, disk, expected, &Tuning::default(), &Arc::new(Metrics::new())).await
 }
 

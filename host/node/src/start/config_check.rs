@@ -6,10 +6,10 @@ use std::net::UdpSocket;
 use quorate_engine::Engine;
 use quorate_runtime::drive::Driver;
 
+use super::error::StartError;
+use super::genesis::genesis;
 use crate::config::Config;
 use crate::identity;
-use crate::node::{StartError, genesis};
-use crate::raft_group;
 
 /// Reads the files that a start reads, except the data, which a running node has locked. Changes nothing.
 ///
@@ -26,8 +26,8 @@ pub fn check_config(config: &Config, driver: &Driver) -> Result<Vec<String>, Sta
     }
     let forms_cluster = !config.has_data() && config.cluster.join.is_none();
     if forms_cluster {
-        let engine = Engine::new(quorate_engine::Config::default())?;
-        genesis(config, &engine).check().map_err(raft_group::Error::from)?;
+        let engine = Engine::new(quorate_engine::Config::default()).map_err(StartError::Engine)?;
+        genesis(config, &engine).check()?;
     }
     if let Some(directory) = &config.security.identity {
         let node = config.node_id().or_else(|| forms_cluster.then_some(1));

@@ -11,9 +11,8 @@ use quorate_runtime::drive::Driver;
 use quorate_storage::disk::Disk;
 use quorate_storage::{Identity, marker_file};
 
+use super::error::StartError;
 use crate::config::JoinToken;
-use crate::raft_group::Error;
-use crate::text::{hex, unhex};
 
 /// File with the incarnation of a node that joins, until the log has it.
 const INCARNATION_FILE: &str = "joining";
@@ -27,14 +26,14 @@ const ROUNDS_PER_LOG_LINE: u32 = 10;
 /// new data directory.
 ///
 /// # Errors
-/// [`Error::NotInvited`] if the cluster does not accept the token. Any I/O error.
+/// [`StartError::NotInvited`] if the cluster does not accept the token. Any I/O error.
 pub(crate) async fn join(
     driver: &Driver,
     disk: &dyn Disk,
     transport: &dyn Transport,
     token: &JoinToken,
     member: Member,
-) -> Result<Identity, Error> {
+) -> Result<Identity, StartError> {
     let incarnation = incarnation(driver, disk)?;
     let key = token.key();
     let request = JoinRequest::new(token.node, Member { incarnation, ..member }, &key);
@@ -47,7 +46,9 @@ pub(crate) async fn join(
             next += 1;
             let answer = ask_to_join(transport, &address, &request).await;
             let problem = match answer {
-                Ok(JoinAnswer::Refused { reason }) => return Err(Error::NotInvited { reason }),
+                Ok(JoinAnswer::Refused { reason }) => {
+                    return Err(StartError::NotInvited { reason });
+                }
                 Ok(JoinAnswer::NotLeader { leader: None }) => "knows no leader".to_owned(),
                 Ok(JoinAnswer::NotLeader { leader: Some(leader) }) => {
                     if !addresses.contains(&leader) {
@@ -78,11 +79,11 @@ pub(crate) async fn join(
 /// node can ask again if it stops after the leader has added it.
 fn incarnation(driver: &Driver, disk: &dyn Disk) -> io::Result<[u8; 16]> {
     let written = marker_file::read(disk, INCARNATION_FILE)?;
-    if let Some(incarnation) = written.and_then(|text| unhex(&text)?.try_into().ok()) {
+    if let Some(incarnation) = written.and_then(|text| hex::decode(text).ok()?.try_into().ok()) {
         return Ok(incarnation);
     }
     let new = driver.random();
-    marker_file::write(disk, INCARNATION_FILE, &hex(&new))?;
+    marker_file::write(disk, INCARNATION_FILE, &hex::encode(new))?;
     Ok(new)
 }
 

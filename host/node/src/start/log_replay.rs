@@ -4,17 +4,16 @@ use std::ops::Range;
 
 use quorate_core::query;
 use quorate_core::state::Fault;
-use quorate_raft::encoding::to_raft_entry;
+use quorate_engine::THREAD_STACK_BYTES;
 use quorate_raft::machine::Applier;
 use quorate_storage::log::LogStore;
 use tokio::sync::oneshot;
 
-use crate::THREAD_STACK_BYTES;
-use crate::raft_group::Error;
+use super::error::StartError;
 
 /// Loads the active module, and applies the committed entries since the last flush. Otherwise
 /// openraft would apply them, without waiting for flushes, and could fill the memory.
-pub(crate) async fn replay(log: &LogStore, applier: Applier) -> Result<(), Error> {
+pub(crate) async fn replay(log: &LogStore, applier: Applier) -> Result<(), StartError> {
     let applied = applier.state.applied().map(|position| position.index);
     let range = log.replay_range(applied)?;
     let driver = applier.driver.clone();
@@ -27,7 +26,7 @@ pub(crate) async fn replay(log: &LogStore, applier: Applier) -> Result<(), Error
     let thread = driver.thread("quorate-replay", THREAD_STACK_BYTES, run)?;
     let replayed = replayed.await.unwrap_or_else(|_| Err(Fault::new("replay panicked")));
     thread.ended().await;
-    replayed.map_err(Error::Replay)
+    replayed.map_err(StartError::Replay)
 }
 
 async fn apply_range(log: &LogStore, applier: &Applier, range: Range<u64>) -> Result<(), Fault> {
@@ -40,8 +39,7 @@ async fn apply_range(log: &LogStore, applier: &Applier, range: Range<u64>) -> Re
             return Err(Fault::new(format!("entry {next} is missing in the log")));
         }
         for entry in piece {
-            let entry = to_raft_entry(entry);
-            applier.apply(&entry.map_err(|error| Fault::new(error.to_string()))?)?;
+            applier.replay(entry)?;
             next += 1;
         }
         applier.state.wait_for_capacity().await?;

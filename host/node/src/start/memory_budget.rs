@@ -6,7 +6,7 @@ use std::path::Path;
 use quorate_storage::{log, state};
 
 use crate::config::Size;
-use crate::raft_group::Tuning;
+use crate::settings::Tuning;
 
 /// With this memory or more, the sizes have their defaults.
 const MEMORY_MAX: u64 = 1 << 30;

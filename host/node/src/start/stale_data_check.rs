@@ -9,17 +9,18 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_raft::local_node::LocalNode;
-use quorate_raft::machine;
+use quorate_raft::membership::SavedMembership;
 use quorate_raft::network::Transport;
 use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::network::peer_client::introduce;
 use quorate_raft::rpc::{Introduction, NodeName};
-use quorate_raft::types::{Member, NodeId};
+use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
 use quorate_storage::log::{EntryKind, LogStore};
 use quorate_storage::state::StateStore;
 
-use crate::raft_group::{Error, Settings};
+use super::error::StartError;
+use crate::settings::Settings;
 
 /// Addresses of nodes, with the id that the node there should have. 0 stands for any id.
 pub(crate) type Addresses = BTreeMap<String, NodeId>;
@@ -59,27 +60,30 @@ pub(crate) fn log_end(log: &LogStore) -> DurableLogEnd {
 /// Checks the answers of other processes.
 ///
 /// # Errors
-/// [`Error::RunsElsewhere`] if another process answers as this node. [`Error::OlderCopy`] if this
-/// node has acknowledged more to a member than its log contains. [`Error::Removed`] if the cluster goes
+/// [`StartError::RunsElsewhere`] if another process answers as this node. [`StartError::OlderCopy`] if this
+/// node has acknowledged more to a member than its log contains. [`StartError::Removed`] if the cluster goes
 /// on without this node.
 pub(crate) fn check(
     local_node: &LocalNode,
     found: DurableLogEnd,
     answers: &Answers,
-) -> Result<(), Error> {
+) -> Result<(), StartError> {
     // If this data was moved to a new cluster, the original may still run in the old one.
     let answers = answers.values().filter(|answer| answer.cluster == local_node.cluster());
     // Look for another process first, because a copy of a running node is usually older, too.
     if let Some(twin) = answers.clone().find(|answer| answer.name == local_node.name()) {
-        return Err(Error::RunsElsewhere { node: twin.name.node, address: twin.client.clone() });
+        return Err(StartError::RunsElsewhere {
+            node: twin.name.node,
+            address: twin.client.clone(),
+        });
     }
     for answer in answers {
         if answer.is_removed {
-            return Err(Error::Removed);
+            return Err(StartError::Removed);
         }
         if found.lacks(answer.held) {
             let (peer, acknowledged) = (answer.name.node, answer.held);
-            return Err(Error::OlderCopy { peer, acknowledged, found });
+            return Err(StartError::OlderCopy { peer, acknowledged, found });
         }
     }
     Ok(())
@@ -89,7 +93,7 @@ pub(crate) fn check(
 /// until then.
 ///
 /// # Errors
-/// Those of [`check`], and [`Error::Superseded`] if a member has begun a new cluster.
+/// Those of [`check`], and [`StartError::Superseded`] if a member has begun a new cluster.
 pub(crate) async fn check_at_start(
     driver: &Driver,
     log: &LogStore,
@@ -97,14 +101,13 @@ pub(crate) async fn check_at_start(
     local_node: &LocalNode,
     transport: &dyn Transport,
     settings: &Settings,
-) -> Result<(), Error> {
+) -> Result<(), StartError> {
     if local_node.cluster() == [0; 16] {
         return Ok(());
     }
-    let membership = machine::membership(state)?;
-    let members: BTreeMap<&NodeId, &Member> = membership.membership().nodes().collect();
+    let members = SavedMembership::of_state(state)?.members;
     let mut addresses = configured_addresses(settings);
-    addresses.extend(members.iter().map(|(node, member)| (member.raft.clone(), **node)));
+    addresses.extend(members.iter().map(|(node, member)| (member.raft.clone(), *node)));
     // The only member of a new cluster has no address yet.
     addresses.remove("");
     let answers = ask(driver, local_node, transport, addresses, settings.timing.election_min).await;
@@ -123,5 +126,5 @@ pub(crate) async fn check_at_start(
     if unapplied.iter().any(|entry| entry.kind == EntryKind::Membership) {
         return Ok(());
     }
-    Err(Error::Superseded { node: other.name.node })
+    Err(StartError::Superseded { node: other.name.node })
 }

@@ -13,7 +13,7 @@ use quorate_raft::network::peer_client::announce;
 use quorate_raft::types::Member;
 
 use crate::context::NodeContext;
-use crate::raft_group::Error;
+use crate::start::error::StartError;
 use crate::start::stale_data_check::{self, Addresses, Answers};
 
 const PAUSE: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ impl Contact {
         }
     }
 
-    async fn round(&mut self) -> Result<(), Error> {
+    async fn round(&mut self) -> Result<(), StartError> {
         let mut answers = self.ask_members().await;
         let NodeContext { local_node, settings, driver, log, .. } = &self.node;
         let (own, cluster) = (local_node.name(), local_node.cluster());

@@ -108,17 +108,13 @@ impl Formation {
     /// saved the id of the cluster, and before it initialised Raft. Then it must do that now.
     async fn is_formed(&self) -> bool {
         let has_joined = self.node.local_node.cluster() != [0; 16];
-        has_joined && (!self.is_first() || self.is_initialised().await)
+        has_joined && (!self.is_first() || self.node.consensus.is_initialized().await)
     }
 
     /// Returns true if this node has the lowest id.
     fn is_first(&self) -> bool {
         let lowest = self.node.settings.peers.keys().next();
         lowest.is_some_and(|lowest| *lowest == self.node.id())
-    }
-
-    async fn is_initialised(&self) -> bool {
-        self.node.consensus.raft().is_initialized().await.unwrap_or(false)
     }
 
     /// Returns true if `cluster` is the id of a cluster that another node has formed.
@@ -161,13 +157,13 @@ impl Formation {
         // The random id of this data directory becomes the id of the cluster.
         let joined = local_node.join(incarnation, &self.node.log, &self.node.state).await;
         joined.map_err(|error| Obstacle::Waiting(error.to_string()))?;
-        match self.node.consensus.raft().initialize(members).await {
+        match self.node.consensus.initialize(members).await {
             Ok(()) => {
                 tracing::info!("formed the cluster");
                 Ok(())
             }
-            Err(_) if self.is_initialised().await => Ok(()),
-            Err(error) => Err(Obstacle::Waiting(error.to_string())),
+            Err(_) if self.node.consensus.is_initialized().await => Ok(()),
+            Err(reason) => Err(Obstacle::Waiting(reason)),
         }
     }
 
@@ -224,8 +220,6 @@ fn check_peers(
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     fn peers<const N: usize>(peers: [(NodeId, &str); N]) -> BTreeMap<NodeId, String> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use quorate_core::entry::Operation;
 use quorate_core::records::FeatureLevels;
 use quorate_core::state::Fault;
@@ -12,7 +12,6 @@ use quorate_gateway::MemberLevels;
 use quorate_raft::network::announced::AnnouncedAddresses;
 use quorate_raft::network::peer_client::ask_levels;
 use quorate_raft::types::{Member, NodeId};
-use quorate_storage::BoxFuture;
 
 use crate::context::NodeContext;
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use quorate_core::state::Fault;
+use quorate_raft::RaftRole;
 use quorate_raft::network::peer_client::KeptLog;
 
 use crate::context::NodeContext;
@@ -33,7 +34,7 @@ pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
         entries_min: node.settings.tuning.log_entries_kept_min,
         flushed,
         skipped: node.skips.newest(flushed),
-        slowest_follower: matched.min().filter(|_| status.role == "leader"),
+        slowest_follower: matched.min().filter(|_| status.role == RaftRole::Leader),
         sent_snapshot: node.state.held_snapshot().map(|snapshot| snapshot.index),
         has_committed: status.has_committed,
     };
@@ -46,15 +47,14 @@ pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
     };
     // openraft purges only entries that a snapshot contains. If the newest snapshot is too old,
     // request another one. A later round then purges the rest.
-    let trigger = node.consensus.raft().trigger();
     let snapshot = node.consensus.snapshot_index();
     let purged = match snapshot {
-        Some(index) if index >= bounds.first => trigger.purge_log(up_to.min(index)).await,
+        Some(index) if index >= bounds.first => node.consensus.purge_log(up_to.min(index)).await,
         _ => Ok(()),
     };
     if purged.is_ok() && snapshot.is_none_or(|index| index < up_to) {
         // An error means that consensus has stopped.
-        let _ = trigger.snapshot().await;
+        let _ = node.consensus.build_snapshot().await;
     }
 }
 

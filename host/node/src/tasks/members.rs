@@ -8,9 +8,10 @@ mod next_step;
 mod notes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_core::entry::Operation;
 use quorate_core::records::MembershipPlan;
 use quorate_core::result::OperationResult;
@@ -23,7 +24,7 @@ use quorate_raft::network::announced::AnnouncedAddresses;
 use quorate_raft::types::{Member, NodeId};
 use tokio::sync::watch;
 
-use super::maintenance::transfer_leadership;
+use super::leadership;
 use crate::context::NodeContext;
 pub use next_step::LAG_MAX;
 use next_step::{Seen, Step, next_step};
@@ -58,7 +59,7 @@ impl Members {
     }
 
     fn committed_earlier(&self) -> MutexGuard<'_, Option<u64>> {
-        self.committed_earlier.lock().unwrap_or_else(PoisonError::into_inner)
+        self.committed_earlier.lock()
     }
 
     async fn take_step(&self) -> Result<(), Fault> {
@@ -182,9 +183,9 @@ impl Members {
     }
 
     pub(crate) async fn transfer_to(&self, successors: &BTreeSet<NodeId>) -> Result<(), String> {
-        let time_max = self.node.settings.timing.election_max * 2;
+        let time_max = leadership::transfer_time(&self.node);
         let may_lead = |node| successors.contains(&node);
-        if transfer_leadership(&self.node, time_max, may_lead).await {
+        if leadership::transfer(&self.node, time_max, may_lead).await {
             Ok(())
         } else {
             Err("no other node became the leader in time".to_owned())

@@ -1,19 +1,18 @@
 //! The entries of the test, and the leader's snapshots.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use quorate_core::state::{Order, StateView, Visit};
 
 use quorate_runtime::drive::Driver;
 use quorate_storage::log::{EntryKind, LogEntry, LogStore};
 use quorate_storage::memory_disk::MemoryDisk;
 use quorate_storage::state::{Membership, Options, StateStore};
-use quorate_storage::{BoxFuture, Identity, LogDurability, LogPosition};
+use quorate_storage::{Identity, LogDurability, LogPosition};
 
 pub(super) type Data = BTreeMap<Vec<u8>, Vec<u8>>;
 

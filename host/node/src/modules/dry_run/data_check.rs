@@ -9,42 +9,25 @@ use quorate_core::context::{Access, CallContext};
 use quorate_core::data_check::DataCheck;
 use quorate_core::module::{Export, Modules as _, Trap};
 use quorate_core::state::StateView;
-use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 
 use super::DryRun;
+use crate::admin::api::DataCheckReport;
 use crate::modules::error::Error;
-use crate::text;
 
 /// Fuel for one call, which decodes about 1000 values. Enough for about a second.
 const CALL_FUEL: u64 = 1_000_000_000;
-
-/// The result of the check. It runs after the migration.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct DataCheckReport {
-    /// Number of values that the module decoded.
-    #[serde(with = "text")]
-    pub values: u64,
-    /// The first value that it cannot decode.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
-    /// Collections that the module does not list, so that their values were not decoded. At most 20.
-    pub unlisted: Vec<String>,
-    /// False if the check failed or took too long.
-    pub complete: bool,
-}
 
 impl DryRun<'_> {
     /// Checks the data in `state`. Returns `None` if the module does not export `quorate_check_data`.
     pub(super) async fn check_data(
         &self,
         state: Arc<dyn StateView>,
+        mut check: DataCheck,
     ) -> Result<Option<DataCheckReport>, Error> {
         let (module, limits) = (self.candidate.hash, &self.candidate.limits.module);
         let deadline = self.deps.driver.now() + self.candidate.check_time;
-        let mut check = DataCheck::default();
-        let mut has_more = true;
+        let (mut has_more, mut has_skipped) = (true, false);
         while has_more {
             if self.is_cancelled() {
                 return Err(Error::Busy);
@@ -56,17 +39,32 @@ impl DryRun<'_> {
             if called.outcome == Err(Trap::NoSuchExport) {
                 return Ok(None);
             }
+            let start = check.next.clone();
             has_more = check.add(called.outcome);
-            if self.deps.driver.now() >= deadline {
+            let now = self.deps.driver.now();
+            if now >= deadline + self.candidate.sample_time {
                 break;
+            }
+            // A changed type usually shows in all values of its collection.
+            if let Some(end) =
+                end_of_collection(&check.next).filter(|_| has_more && now >= deadline)
+                && end_of_collection(&start).as_ref() == Some(&end)
+            {
+                (check.next, has_skipped) = (end, true);
             }
             yield_now().await;
         }
         Ok(Some(DataCheckReport {
-            complete: !has_more && check.error.is_none(),
+            complete: !has_more && !has_skipped && check.error.is_none(),
             values: check.values,
             error: check.error,
             unlisted: check.unknown.into_iter().collect(),
         }))
     }
+}
+
+/// Returns the key after those of a collection, which begin with its name and a zero byte.
+fn end_of_collection(key: &[u8]) -> Option<Vec<u8>> {
+    let length = key.iter().position(|byte| *byte == 0)?;
+    Some([&key[..length], &[1]].concat())
 }

@@ -18,7 +18,7 @@ use quorate_core::records::{Record as _, SessionProfile, SessionProgress, half_h
 use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::PayloadKind;
-use quorate_gateway::query_runner::Queries;
+use quorate_gateway::module_queries::Queries;
 use quorate_http::stored_schema;
 use quorate_protocol::v2::Outcome;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
@@ -27,9 +27,9 @@ use quorate_storage::log::EntryKind;
 
 use super::added_fields::AddedFields;
 use super::scratch_state::ScratchState;
-use super::{AnswerDifference, DryRun, INDEX, ReplayReport};
+use super::{DryRun, INDEX};
+use crate::admin::api::{AnswerDifference, ReplayReport};
 use crate::modules::error::Error;
-use crate::text::hex;
 
 /// Time for the commands since the flush, and again for those before it.
 const REPLAY_TIME_MAX: Duration = Duration::from_secs(10);
@@ -400,7 +400,7 @@ impl<'a> ReplayComparison<'a> {
             Ok(Ok(ModuleReturn::Success(json))) => String::from_utf8(json).ok(),
             _ => None,
         };
-        let mut text = json.unwrap_or_else(|| hex(payload));
+        let mut text = json.unwrap_or_else(|| hex::encode(payload));
         if text.len() > DISPLAYED_BYTES_MAX {
             text.truncate(text.floor_char_boundary(DISPLAYED_BYTES_MAX));
             text.push('…');

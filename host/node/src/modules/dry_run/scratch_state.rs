@@ -1,8 +1,9 @@
 //! A writable copy of the state in memory, for dry runs.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use quorate_core::context::MODULE_DATA;
 use quorate_core::overlay::{Overlay, get_through, scan_through};
 use quorate_core::records::{Record as _, StateMeta};
@@ -32,7 +33,7 @@ impl ScratchState {
     }
 
     pub(super) fn write(&self, writes: impl IntoIterator<Item = (Vec<u8>, Option<Value>)>) {
-        let mut overlay = self.writes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut overlay = self.writes.write();
         let mut bytes = 0;
         for (key, value) in writes {
             bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
@@ -68,7 +69,7 @@ impl ScratchState {
     }
 
     fn writes(&self) -> RwLockReadGuard<'_, Overlay> {
-        self.writes.read().unwrap_or_else(PoisonError::into_inner)
+        self.writes.read()
     }
 
     fn count_read(&self, key: &[u8]) {

@@ -113,7 +113,7 @@ impl Modules for Slow {
         _: &ModuleLimits,
     ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
         self.begins.send(()).unwrap();
-        self.ends.lock().unwrap().recv().unwrap();
+        self.ends.lock().recv().unwrap();
         Err(Fault::new("nothing is compiled here"))
     }
 

@@ -1,9 +1,8 @@
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use quorate_core::keys;
 use quorate_core::records::Record as _;
 use quorate_raft::encoding::{encode_stored_membership, to_log_id};
-use quorate_raft::types::Membership;
+use quorate_raft::machine;
+use quorate_raft::types::{Membership, StoredMembership};
 use quorate_storage::memory_disk::{Fault, MemoryDisk};
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};

@@ -1,10 +1,38 @@
-//! The codes of the errors of the admin API. The node and the CLI share this list.
+//! The body of an error response, and its codes.
+
+use serde::{Deserialize, Serialize};
+
+/// The JSON of an error response.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiError {
+    pub error: ErrorBody,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErrorBody {
+    /// A stable slug. docs/errors explains some of them.
+    pub code: String,
+    pub message: String,
+    /// Advice for the operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// Admin address of the leader, if the request must go there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<String>,
+}
+
+impl ErrorBody {
+    /// Returns `None` for the code of a module error, and for a code of a later release.
+    pub fn known_code(&self) -> Option<ErrorCode> {
+        ErrorCode::parse(&self.code)
+    }
+}
 
 macro_rules! codes {
     (refusals { $($refusal:ident = $refusal_text:literal,)* }
      uncertain { $($uncertain:ident = $uncertain_text:literal,)* }) => {
         /// The stable name of an error. Errors of modules have their own codes: see
-        /// [`modules::Error::code`](crate::modules::Error::code).
+        /// `modules::Error::code`.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum ErrorCode {
             $($refusal,)*

@@ -1,0 +1,59 @@
+//! The JSON of the admin API. The node and the CLI share these types.
+//!
+//! The CLI and the node may be of different releases. So a new field always has a default. A request
+//! leaves out fields that have their default, and a node refuses fields that it does not know. A
+//! reader of a response ignores unknown fields. An enum in a response has a variant `Unknown`, for the
+//! values of later releases.
+
+mod dry_run;
+mod errors;
+mod limits;
+mod members;
+mod modules;
+mod payloads;
+mod sessions;
+mod snapshots;
+mod status;
+
+use std::fmt;
+
+pub use dry_run::*;
+pub use errors::*;
+pub use limits::*;
+pub use members::*;
+pub use modules::*;
+pub use payloads::*;
+pub use sessions::*;
+pub use snapshots::*;
+pub use status::*;
+
+/// Displays each variant of these enums as its name in JSON.
+macro_rules! display_as_in_json {
+    ($($type:ty),+) => {
+        $(impl fmt::Display for $type {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                serde::Serialize::serialize(self, f)
+            }
+        })+
+    };
+}
+
+display_as_in_json!(ActivationKindInfo, KeptReadiness, LineLevel, MigrationOutcome, Role);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn value_of_a_later_release_is_shown_and_passed_on() {
+        for (name, expected) in [
+            ("loaded-when-needed", KeptReadiness::LoadedWhenNeeded),
+            ("evicted", KeptReadiness::Unknown("evicted".to_owned())),
+        ] {
+            assert_eq!(from_value(json!(name)).ok().as_ref(), Some(&expected));
+            assert_eq!((expected.to_string(), json!(expected)), (name.to_owned(), json!(name)));
+        }
+    }
+}

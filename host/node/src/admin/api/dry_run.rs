@@ -1,0 +1,173 @@
+//! The reports of a dry run, and of the check before an activation.
+
+use quorate_schema::Change;
+use serde::{Deserialize, Serialize};
+
+use crate::text;
+
+/// The result of the check before an activation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckReport {
+    /// Changes that clients of the active module notice, the worst first.
+    pub changes: Vec<Change>,
+    /// Null if no data is kept, if the migration fails, or if the module has no function for the check.
+    pub data: Option<DataCheckReport>,
+}
+
+/// The result of a dry run.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub struct DryRunReport {
+    pub hash: String,
+    pub name: String,
+    pub version: String,
+    pub state_version: u32,
+    /// Length of the module.
+    pub bytes: u64,
+    pub chunks: u32,
+    /// Chunks that are not stored yet.
+    pub chunks_missing: u32,
+    /// Hash of the active module.
+    pub active: Option<String>,
+    /// Version of the active module.
+    pub active_version: Option<String>,
+    pub transition: Transition,
+    pub migration: Option<MigrationReport>,
+    /// Null if the migration failed, or if the module has no function for the check.
+    pub data_check: Option<DataCheckReport>,
+    pub replay: Option<ReplayReport>,
+}
+
+/// The effect of an activation on the data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Transition {
+    /// The module is active already.
+    #[default]
+    None,
+    Install,
+    /// The state version is the same.
+    Unchanged,
+    Migrate,
+    MigrateDown,
+    Reinstall,
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+/// The result of the migration, or of `quorate_init`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct MigrationReport {
+    /// The newest entry of the state.
+    #[serde(with = "text")]
+    pub as_of: u64,
+    pub outcome: MigrationOutcome,
+    /// The reason for the failure, and its place in the module.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    pub milliseconds: f64,
+    #[serde(with = "text")]
+    pub fuel: u64,
+    #[serde(with = "text")]
+    pub fuel_max: u64,
+    /// Keys that the module looked up or scanned.
+    #[serde(with = "text")]
+    pub keys_read: u64,
+    #[serde(with = "text")]
+    pub keys_written: u64,
+    #[serde(with = "text")]
+    pub keys_deleted: u64,
+    /// Size of the module's data. Null, like the next three, if counting took too long.
+    #[serde(with = "text::option")]
+    pub keys_before: Option<u64>,
+    #[serde(with = "text::option")]
+    pub bytes_before: Option<u64>,
+    #[serde(with = "text::option")]
+    pub keys_after: Option<u64>,
+    #[serde(with = "text::option")]
+    pub bytes_after: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MigrationOutcome {
+    #[default]
+    Success,
+    /// The slug of the reason.
+    #[serde(untagged)]
+    Failed(String),
+}
+
+/// The result of the check of the data. It runs after the migration.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct DataCheckReport {
+    /// Number of values that the module decoded.
+    #[serde(with = "text")]
+    pub values: u64,
+    /// The first value that it cannot decode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// Collections that the module does not list, so that their values were not decoded. At most 20.
+    pub unlisted: Vec<String>,
+    /// False if the check failed or took too long.
+    pub complete: bool,
+}
+
+/// Compares the answers of the active (`was`) and the new module (`would`).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub struct ReplayReport {
+    /// The first entry after the newest flush.
+    #[serde(with = "text")]
+    pub from: u64,
+    /// The last entry that was replayed. Less than `from` if there was none.
+    #[serde(with = "text")]
+    pub to: u64,
+    /// Number of these entries that have operations.
+    pub entries: u64,
+    /// Number of their commands.
+    pub commands: u64,
+    /// Entries at which the replay had the same hash as the state.
+    pub compared_hashes: u64,
+    /// The first entry at which the hash differed. This node or the active module is not
+    /// deterministic.
+    #[serde(with = "text::option")]
+    pub diverged_at: Option<u64>,
+    /// All commands since the flush were replayed, and their hashes were the same.
+    pub complete: bool,
+    /// The reason for leaving out commands since the flush.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_because: Option<String>,
+    /// Commands from before the flush that were repeated on the newest state.
+    pub repeated: u64,
+    /// Recent queries that were repeated on the newest state.
+    pub queries: u64,
+    /// Number of different answers.
+    pub differing: u64,
+    /// The first of them.
+    pub differences: Vec<AnswerDifference>,
+    /// Number of answers that only have new fields. They do not count as different.
+    #[serde(default)]
+    pub extended: u64,
+    /// The first of them.
+    #[serde(default)]
+    pub extensions: Vec<AnswerDifference>,
+    #[serde(with = "text")]
+    pub fuel_was: u64,
+    #[serde(with = "text")]
+    pub fuel_would: u64,
+    pub traps_was: u64,
+    pub traps_would: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub struct AnswerDifference {
+    /// A command as INDEX:POSITION in the log, or a query as the module displays it.
+    pub to: String,
+    /// The answer of the active module, as that module displays it, or else in hexadecimal.
+    pub was: String,
+    /// The answer of the new module.
+    pub would: String,
+}

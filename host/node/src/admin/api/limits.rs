@@ -1,0 +1,64 @@
+//! The replicated limits.
+
+use std::collections::BTreeMap;
+
+use quorate_core::limits::{LIMIT_SPECS, LimitUnit, Limits};
+use serde::{Deserialize, Serialize};
+
+use crate::text;
+
+/// The active limits.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct LimitsInfo {
+    /// The state has at least the entries up to here. After a change: the entry that made it.
+    #[serde(with = "text")]
+    pub index: u64,
+    pub limits: Vec<LimitInfo>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub struct LimitInfo {
+    pub name: String,
+    pub value: u64,
+    pub unit: LimitInfoUnit,
+    /// The smallest value allowed.
+    pub min: u64,
+    /// The greatest value allowed.
+    pub max: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LimitInfoUnit {
+    Count,
+    Bytes,
+    Milliseconds,
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+/// Limits to set, by name. All others keep their values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct LimitChanges {
+    pub set: BTreeMap<String, u64>,
+}
+
+impl LimitsInfo {
+    pub fn new(index: u64, limits: &Limits) -> Self {
+        let limits = LIMIT_SPECS.iter().map(|spec| LimitInfo {
+            name: spec.name.to_owned(),
+            value: spec.get(limits),
+            unit: match spec.unit {
+                LimitUnit::Count => LimitInfoUnit::Count,
+                LimitUnit::Bytes => LimitInfoUnit::Bytes,
+                LimitUnit::Milliseconds => LimitInfoUnit::Milliseconds,
+            },
+            min: spec.min,
+            max: spec.max,
+        });
+        Self { index, limits: limits.collect() }
+    }
+}

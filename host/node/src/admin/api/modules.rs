@@ -1,0 +1,277 @@
+//! Stored modules, their activations, and their log.
+
+use serde::{Deserialize, Serialize};
+
+use crate::text;
+
+/// Longest argument of `quorate_init` or `quorate_migrate`, in bytes.
+pub const ARGUMENT_BYTES_MAX: usize = 64 << 10;
+
+/// The modules of the cluster, as one node sees them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub struct ModuleOverview {
+    /// The state has at least the entries up to here.
+    #[serde(with = "text")]
+    pub applied_index: u64,
+    /// Hash of the active module. Null before the first.
+    pub active: Option<String>,
+    /// Hash of the previously active module, which a rollback activates.
+    pub previous: Option<String>,
+    /// The running migration. Commands wait until it has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<ModuleMigration>,
+    /// Activations, oldest first. The state keeps a limited number.
+    pub history: Vec<ModuleActivation>,
+    /// Stored modules, in order of hash.
+    pub kept: Vec<KeptModule>,
+    /// Failed activations, oldest first. Not replicated: this node saw them since its process
+    /// began.
+    pub refused: Vec<FailedActivationInfo>,
+}
+
+/// A migration that runs in steps.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ModuleMigration {
+    /// Hash of the module that becomes active if the migration succeeds.
+    pub hash: String,
+    /// Number of the next step. Steps that undo the migration count as well.
+    pub step: u32,
+    /// The migration failed or was aborted, and its writes are being undone.
+    pub undoing: bool,
+}
+
+/// An entry that activated a module.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub struct ModuleActivation {
+    #[serde(with = "text")]
+    pub index: u64,
+    /// Replicated time, RFC 3339.
+    pub time: String,
+    pub hash: String,
+    pub name: String,
+    pub version: String,
+    pub state_version: u32,
+    pub activation_kind: ActivationKindInfo,
+    /// Hash of the module that was active before.
+    pub replaced: Option<String>,
+    /// The code is still stored, so the module can be activated again.
+    pub kept: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ActivationKindInfo {
+    Install,
+    Change,
+    Reinstall,
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+/// A stored module.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct KeptModule {
+    pub hash: String,
+    /// Absent for a module that was never active, like the next two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_version: Option<u32>,
+    /// Bytes stored so far.
+    pub bytes: u64,
+    /// Chunks stored so far.
+    pub chunks: u32,
+    pub chunks_total: u32,
+    pub readiness: KeptReadiness,
+}
+
+/// The condition of a stored module on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum KeptReadiness {
+    /// Compiled.
+    Ready,
+    LoadedWhenNeeded,
+    /// Chunks are missing.
+    Incomplete,
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+/// An activation that failed and left the state unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct FailedActivationInfo {
+    /// Index of the entry.
+    #[serde(with = "text")]
+    pub index: u64,
+    pub hash: String,
+    /// A stable slug.
+    pub code: String,
+    pub message: String,
+    /// Panics and traps that this node saw.
+    pub lines: Vec<ModuleLine>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct UploadedModuleInfo {
+    pub hash: String,
+    pub name: String,
+    pub version: String,
+    pub state_version: u32,
+    pub chunks: u32,
+    /// Chunks that this upload added. The others were stored already.
+    pub stored: u32,
+}
+
+/// Rules for replacing the active module.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Mode {
+    /// Requires an empty store, or a module of the same name.
+    #[default]
+    Auto,
+    /// Requires an empty store.
+    Install,
+    /// Requires a module of the same name, whose data is kept. The new version may be older.
+    Upgrade,
+    /// Replaces any module and deletes its data.
+    Reinstall,
+}
+
+/// Options of an activation. Every field may be absent.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct ActivationOptions {
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mode: Mode,
+    /// Hash of the module that must be active now, or nothing is done. If absent, any module may
+    /// be.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expected: Option<String>,
+    /// Accepts a majority of ready nodes instead of all.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub force: bool,
+    /// With `force`: fails if nodes still compile the module when the time is over. The client can
+    /// then wait for them with another request.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub wait_on: bool,
+    /// Time for the nodes to get ready, at most 30 s.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub wait_ms: u64,
+    /// The argument of `quorate_init` or `quorate_migrate`, in hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub argument: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ActivatedModuleInfo {
+    pub hash: String,
+    /// Index of the entry that activated the module.
+    #[serde(with = "text")]
+    pub index: u64,
+    pub outcome: ActivationOutcome,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ActivationOutcome {
+    #[default]
+    Activated,
+    /// The module was active before the request.
+    AlreadyActive,
+    /// The module was active before the request, which aborted a migration to another one.
+    MigrationAborted,
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+/// Log lines of one node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ModuleLines {
+    #[serde(with = "text")]
+    pub node: u64,
+    /// The `after` of the next request.
+    #[serde(with = "text")]
+    pub next: u64,
+    /// Oldest first.
+    pub lines: Vec<ModuleLine>,
+}
+
+/// A line that a module logged, or a panic or trap.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ModuleLine {
+    /// Counts the lines of this process from 1.
+    #[serde(with = "text")]
+    pub number: u64,
+    /// The node's clock, RFC 3339.
+    pub time: String,
+    /// Hash of the module.
+    pub module: String,
+    /// The operation, as `INDEX:POSITION` in the log. Absent for queries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entry: Option<String>,
+    pub kind: LineKind,
+    /// Only for the kind `log`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<LineLevel>,
+    /// The text of a line or panic, the slug of a trap, or the number of dropped lines.
+    pub text: String,
+    /// Source file of a `panic`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    /// Line in that file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub line: Option<u32>,
+    /// Export in which a `trap` happened.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub export: Option<String>,
+    /// The module's functions at a `trap`, innermost first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backtrace: Vec<String>,
+    /// Fuel that the trapped call used. Absent for queries, like `fuel_max`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fuel: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fuel_max: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LineKind {
+    #[default]
+    Log,
+    /// The module logged too much.
+    Dropped,
+    Panic,
+    Trap,
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LineLevel {
+    Error,
+    Warn,
+    Info,
+    Debug,
+    Trace,
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+/// Returns true for an optional field that a request leaves out, because older nodes may not know it.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -1,0 +1,57 @@
+//! Conversions between payloads and JSON.
+
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+
+use crate::text;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PayloadKind {
+    Command,
+    /// The response to a command.
+    Response,
+    Query,
+    /// The answer to a query.
+    Answer,
+    /// A request to a client.
+    Request,
+    /// An application error.
+    Error,
+}
+
+/// Asks for the payload of `json`, or for the JSON of `payload`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct ConversionRequest {
+    pub kind: PayloadKind,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "present")]
+    pub json: Option<Box<RawValue>>,
+    /// Hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload: Option<String>,
+    /// The log entry at which `payload` was written. The module that was active there converts it.
+    /// If absent, the active module does.
+    #[serde(default, with = "text::option")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index: Option<u64>,
+}
+
+/// The half that the request did not have.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ConversionResponse {
+    /// Exactly as the module wrote it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "present")]
+    pub json: Option<Box<RawValue>>,
+    /// Hexadecimal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload: Option<String>,
+}
+
+/// Reads a field that is present. Unlike serde's default, `null` is a value and not `None`.
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Box::deserialize(deserializer).map(Some)
+}

@@ -1,0 +1,26 @@
+//! Snapshots that operators save.
+
+use serde::{Deserialize, Serialize};
+
+use crate::text;
+
+/// An exported snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct SnapshotInfo {
+    #[serde(with = "text")]
+    pub node_id: u64,
+    /// Snapshots with the same id have the same bytes.
+    pub id: String,
+    /// The last entry in the snapshot.
+    #[serde(with = "text")]
+    pub index: u64,
+    #[serde(with = "text")]
+    pub term: u64,
+    /// Absent while the snapshot is being written, which takes minutes for a large state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chunks: Option<u64>,
+    /// Length of all chunks together. Absent for as long as `chunks`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}

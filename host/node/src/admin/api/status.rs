@@ -1,0 +1,163 @@
+//! The status of a node, and the hash of its state.
+
+use serde::{Deserialize, Serialize};
+
+use crate::text;
+
+/// The node as it sees itself.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self", rename_all = "kebab-case")]
+pub struct Status {
+    #[serde(with = "text")]
+    pub node_id: u64,
+    pub name: String,
+    pub cluster_name: String,
+    /// Random id of the cluster, in hexadecimal. Null until the cluster is formed.
+    pub cluster_id: Option<String>,
+    pub role: Role,
+    /// Null unless the node is healthy.
+    #[serde(with = "text::option")]
+    pub leader: Option<u64>,
+    /// Absent in older releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
+    /// An operator does not want this node to lead.
+    #[serde(default)]
+    pub drained: bool,
+    #[serde(with = "text")]
+    pub term: u64,
+    /// 0 if the log is empty, as for the next two.
+    #[serde(with = "text")]
+    pub last_log_index: u64,
+    #[serde(with = "text")]
+    pub committed_index: u64,
+    #[serde(with = "text")]
+    pub applied_index: u64,
+    /// The active module. Null before the first.
+    pub module: Option<ModuleStatus>,
+    /// Number of sessions in the state.
+    pub sessions: u64,
+    /// Members of the cluster, by id.
+    pub members: Vec<MemberInfo>,
+    /// Hash of the state at `applied_index`, in hexadecimal.
+    pub hash: String,
+    pub uptime_seconds: f64,
+    /// Version of Quorate.
+    pub version: String,
+    /// The commit from which the binary was built.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
+    /// Hash of the list of clients and operators. Absent without an identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients_hash: Option<String>,
+    /// A warning that the identity files on disk cannot be loaded, so that the next start would fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<String>,
+    /// A warning that another cluster uses addresses of this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_cluster: Option<String>,
+    /// A warning that the disk is nearly full, or full.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<String>,
+    /// A warning that the certificate of this node ends soon, or has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<String>,
+    /// Result of the newest consistency check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consistency_check: Option<ConsistencyCheckStatus>,
+}
+
+/// The result of a consistency check, which compares the stored data of all nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ConsistencyCheckStatus {
+    /// The entry at which the nodes were compared.
+    #[serde(with = "text")]
+    pub index: u64,
+    pub outcome: ConsistencyOutcome,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConsistencyOutcome {
+    Agrees,
+    /// A majority has other data than this node.
+    Differs,
+    /// Nodes differ, and no majority has the same data.
+    Undecided,
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Role {
+    Leader,
+    Follower,
+    Candidate,
+    /// Receives the log and has no vote.
+    Learner,
+    /// Has stopped, or is not part of a cluster yet.
+    Stopped,
+    /// A role of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The active module.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ModuleStatus {
+    pub name: String,
+    pub version: String,
+    pub hash: String,
+    pub state_version: u32,
+}
+
+/// A member of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct MemberInfo {
+    #[serde(with = "text")]
+    pub id: u64,
+    /// Random id of the data directory, in hexadecimal.
+    pub incarnation: String,
+    /// Address for other nodes.
+    pub raft: String,
+    /// Address for clients.
+    pub client: String,
+    /// Address of the admin API, as `host:port`.
+    pub admin: String,
+    pub voter: bool,
+}
+
+/// The verdict on a node: it is healthy if it is part of a cluster that can serve.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct Health {
+    /// The leader, if the node is healthy. The status has it in a field of its own.
+    #[serde(skip)]
+    pub leader: Option<u64>,
+    /// The reason why the node is not healthy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    pub voters: usize,
+    /// Voters that answer this node, including itself.
+    pub voters_answering: usize,
+}
+
+impl Health {
+    pub(crate) fn starting() -> Self {
+        Self { problem: Some("the node is still starting".to_owned()), ..Self::default() }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct HashAt {
+    /// The entry after which the state has this hash.
+    #[serde(with = "text")]
+    pub index: u64,
+    /// Hexadecimal.
+    pub hash: String,
+}

@@ -1,0 +1,154 @@
+//! Everything that a [`RaftGroup`](crate::RaftGroup) is started with. `quorate serve` derives it from the
+//! configuration, and tests set it directly.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_core::module::Modules;
+use quorate_engine::Engine;
+use quorate_gateway::client_socket::{ClientSocket, ClientSocketEvent};
+use quorate_gateway::genesis::Genesis;
+use quorate_raft::Timing;
+use quorate_raft::machine::ApplyStatus;
+use quorate_raft::network::Transport;
+use quorate_raft::types::{Member, NodeId};
+use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::Metrics;
+use quorate_storage::disk::Disk;
+use quorate_storage::{log, state};
+use tokio::sync::mpsc;
+
+use crate::config::{Config, JoinToken};
+use crate::modules::ModuleLog;
+use crate::start::memory_budget;
+
+/// Size of the file that is deleted before the disk is full. A flush and the log then fit into the
+/// free space.
+const RESERVE_BYTES: u64 = 64 << 20;
+
+/// The configuration of a node.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// Id of this node.
+    pub node: NodeId,
+    /// While the cluster forms, nodes with another cluster name are refused.
+    pub cluster_name: String,
+    /// Name and addresses of this node. The incarnation is ignored, because it comes from the data
+    /// directory.
+    pub member: Member,
+    /// Addresses of the nodes that form the cluster. This node may be among them.
+    pub peers: BTreeMap<NodeId, String>,
+    /// Joins a running cluster, if the node has no data yet.
+    pub join: Option<JoinToken>,
+    /// Allows a node without data and without a token to form a new cluster.
+    pub may_form: bool,
+    pub timing: Timing,
+    /// Log kept for followers that are behind.
+    pub log_keep_bytes: u64,
+    /// Size of the file that is deleted before the disk is full. With 0 there is none.
+    pub reserve_bytes: u64,
+    pub gateway: quorate_gateway::Options,
+    pub tuning: Tuning,
+}
+
+impl Settings {
+    /// Returns the settings for the configuration. If a configured port is 0, the operating system has
+    /// chosen one, and other nodes and clients must know that port.
+    pub(crate) fn from_config(
+        node: NodeId,
+        config: &Config,
+        client: SocketAddr,
+        raft: SocketAddr,
+        admin: SocketAddr,
+    ) -> Self {
+        let with_port = |configured: String, bound: SocketAddr| match configured.strip_suffix(":0")
+        {
+            Some(host) => format!("{host}:{}", bound.port()),
+            None => configured,
+        };
+        let peers = &config.cluster.peers.0;
+        let member = Member {
+            incarnation: [0; 16],
+            raft: with_port(config.raft_endpoint(node).0.to_string(), raft),
+            client: format!("tcp://{}", with_port(config.client_endpoint().0.to_string(), client)),
+            admin: with_port(config.admin_address().to_string(), admin),
+            name: config.node_name(node),
+        };
+        let timing = Timing {
+            heartbeat: config.raft.heartbeat_interval,
+            election_min: config.raft.election_timeout.min,
+            election_max: config.raft.election_timeout.max,
+        };
+        let tuning = Tuning {
+            consistency_check_interval: config.raft.consistency_check_interval,
+            ..Tuning::default()
+        };
+        Self {
+            node,
+            cluster_name: config.cluster.name.clone(),
+            member,
+            peers: peers.iter().map(|(id, endpoint)| (*id, endpoint.0.to_string())).collect(),
+            join: config.cluster.join.clone(),
+            may_form: config.cluster.form,
+            timing,
+            log_keep_bytes: config.raft.log_keep.get(),
+            reserve_bytes: RESERVE_BYTES,
+            gateway: quorate_gateway::Options {
+                accepts_version_1: config.gateway.accept_version_1,
+                quorum_age_max: timing.lease(),
+                ..quorate_gateway::Options::default()
+            },
+            tuning: memory_budget::scale(tuning, config.node.memory),
+        }
+    }
+}
+
+/// Settings that operators cannot change. Tests set low limits, so that a short run reaches them.
+#[derive(Debug, Clone)]
+pub struct Tuning {
+    /// A purge leaves at least so many entries in the log.
+    pub log_entries_kept_min: u64,
+    /// Appends wait while this node has more committed entries to apply.
+    pub apply_lag_max: u64,
+    /// With zero there are no consistency checks.
+    pub consistency_check_interval: Duration,
+    /// Approximate size of the keys and values that a consistency check compares.
+    pub consistency_check_bytes: usize,
+    pub log: log::Config,
+    pub state: state::Options,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Self {
+            log_entries_kept_min: 1024,
+            apply_lag_max: 256,
+            consistency_check_interval: Duration::ZERO,
+            consistency_check_bytes: 64 << 20,
+            log: log::Config::default(),
+            state: state::Options::default(),
+        }
+    }
+}
+
+/// The surroundings of a node: real ones, or those of a test.
+#[derive(Debug)]
+pub struct Environment {
+    pub driver: Driver,
+    /// The data directory.
+    pub disk: Arc<dyn Disk>,
+    /// Connects to other nodes.
+    pub transport: Arc<dyn Transport>,
+    pub client_socket: Arc<dyn ClientSocket>,
+    pub client_events: mpsc::Receiver<ClientSocketEvent>,
+    /// Runs queries.
+    pub engine: Arc<Engine>,
+    /// Runs modules for log entries. Usually the engine, but tests can add failures.
+    pub modules: Arc<dyn Modules>,
+    pub genesis: Arc<Genesis>,
+    pub metrics: Arc<Metrics>,
+    pub apply_status: Arc<ApplyStatus>,
+    pub module_log: ModuleLog,
+}

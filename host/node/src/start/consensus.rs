@@ -1,0 +1,143 @@
+//! Brings a node from its files to the point where it votes and receives entries.
+
+use std::sync::Arc;
+
+use quorate_engine::THREAD_STACK_BYTES;
+use quorate_raft::NodeFailure;
+use quorate_raft::local_node::LocalNode;
+use quorate_raft::machine::Applier;
+use quorate_raft::network::other_cluster::OtherCluster;
+use quorate_raft::rpc::NodeName;
+use quorate_raft::start::{self, StartedRaft};
+use quorate_storage::log::{ExpectedIdentity, LogStore};
+use quorate_storage::reserve::{Needs, Reserve};
+use quorate_storage::skips::Skips;
+
+use super::error::StartError;
+use super::log_replay::replay;
+use super::{join, stale_data_check};
+use crate::context::NodeContext;
+use crate::data_dir;
+use crate::health::ReachedMembers;
+use crate::modules::{Loader, ModuleObserver};
+use crate::settings::{Environment, Settings};
+
+/// The files of a node, with all committed entries applied.
+pub(crate) struct OpenFiles {
+    log: LogStore,
+    reserve: Reserve,
+    applier: Applier,
+    pub(crate) loader: Loader,
+}
+
+/// Opens the files, and applies the committed entries. A new node with a token first joins its cluster.
+pub(crate) async fn open_files(
+    settings: &Settings,
+    environment: &Environment,
+) -> Result<OpenFiles, StartError> {
+    let Environment {
+        driver,
+        disk,
+        transport,
+        modules,
+        genesis,
+        metrics,
+        apply_status,
+        module_log,
+        ..
+    } = environment;
+    let reserve = Reserve::new(Arc::clone(disk), settings.reserve_bytes);
+    reserve.look(Needs::default())?;
+    let skips = Skips::open(&**disk)?;
+    data_dir::check_markers(&**disk)?;
+    let expected = match &settings.join {
+        Some(token) if !disk.exists(data_dir::LOG_FILE)? => {
+            let member = settings.member.clone();
+            ExpectedIdentity::Identity(
+                join::join(driver, &**disk, &**transport, token, member).await?,
+            )
+        }
+        None if !settings.may_form && !disk.exists(data_dir::LOG_FILE)? => {
+            return Err(StartError::NoData);
+        }
+        _ => ExpectedIdentity::Node { node: settings.node, new_incarnation: driver.random() },
+    };
+    let (log, state) = data_dir::open(driver, disk, &expected, &settings.tuning, metrics).await?;
+    join::forget_incarnation(&**disk)?;
+    let identity = log.identity();
+    if identity.cluster == [0; 16] {
+        if !settings.may_form {
+            return Err(StartError::NoData);
+        }
+        genesis.check()?;
+    }
+    apply_status.restart_from(&state).map_err(StartError::Replay)?;
+    let loader = Loader::new(driver.clone(), state.clone(), Arc::clone(modules));
+    let applier = Applier {
+        state: state.clone(),
+        modules: Arc::clone(modules),
+        skips: skips.clone(),
+        apply_status: Arc::clone(apply_status),
+        metrics: Arc::clone(metrics),
+        driver: driver.clone(),
+        observer: Arc::new(ModuleObserver {
+            state: state.clone(),
+            loader: loader.clone(),
+            module_log: module_log.clone(),
+            apply_status: Arc::clone(apply_status),
+            metrics: Arc::clone(metrics),
+        }),
+    };
+    replay(&log, applier.clone()).await?;
+    Ok(OpenFiles { log, reserve, applier, loader })
+}
+
+/// Takes part in the cluster, unless other nodes know that this one must not.
+pub(crate) async fn start_consensus(
+    settings: Settings,
+    environment: &Environment,
+    files: OpenFiles,
+) -> Result<(NodeContext, StartedRaft), StartError> {
+    let Environment { driver, disk, transport, modules, metrics, apply_status, .. } = environment;
+    let OpenFiles { log, reserve, applier, .. } = files;
+    let (state, skips) = (applier.state.clone(), applier.skips.clone());
+    let identity = log.identity();
+    let name = NodeName { node: settings.node, incarnation: identity.incarnation };
+    let local_node = LocalNode::new(name, identity.cluster);
+    stale_data_check::check_at_start(driver, &log, &state, &local_node, &**transport, &settings)
+        .await?;
+    let failure = Arc::new(NodeFailure::default());
+    let options = start::Options {
+        cluster_name: &settings.cluster_name,
+        timing: &settings.timing,
+        stack_bytes: THREAD_STACK_BYTES,
+    };
+    let started = start::start(
+        &options,
+        &log,
+        applier,
+        local_node.clone(),
+        Arc::clone(transport),
+        Arc::clone(&failure),
+    );
+    let raft = started.await.map_err(StartError::Consensus)?;
+    let node = NodeContext {
+        settings: Arc::new(settings),
+        driver: driver.clone(),
+        disk: Arc::clone(disk),
+        log,
+        state,
+        reserve,
+        skips,
+        consensus: raft.consensus.clone(),
+        modules: Arc::clone(modules),
+        local_node,
+        other_cluster: OtherCluster::default(),
+        reached: ReachedMembers::default(),
+        transport: Arc::clone(transport),
+        apply_status: Arc::clone(apply_status),
+        metrics: Arc::clone(metrics),
+        failure,
+    };
+    Ok((node, raft))
+}

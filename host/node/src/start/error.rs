@@ -1,0 +1,151 @@
+//! The reasons why a node does not start.
+
+use std::io;
+
+use quorate_core::state::Fault;
+use quorate_gateway::genesis::UnusableModule;
+use quorate_raft::network::acknowledged::DurableLogEnd;
+use quorate_raft::types::NodeId;
+use quorate_storage::{log, state};
+
+use crate::identity::IdentityError;
+
+/// A node did not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// An address cannot be bound.
+    #[error("cannot listen for {what}: {reason}")]
+    Bind {
+        /// `clients`, `HTTP clients`, `nodes`, `operators`, `monitoring` or `the leader proxy`.
+        what: &'static str,
+        /// The address and the cause.
+        reason: String,
+    },
+    /// The data directory cannot be used.
+    #[error("cannot use {reason}")]
+    DataDir {
+        /// The file or directory, and the cause.
+        reason: String,
+    },
+    /// The host cannot run modules.
+    #[error(transparent)]
+    Engine(Fault),
+    /// The certificates and keys in `security.identity` cannot be used.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// A new cluster needs a first module, and the configured one cannot be used.
+    #[error(transparent)]
+    Genesis(#[from] UnusableModule),
+    #[error(transparent)]
+    Log(#[from] log::Error),
+    #[error(transparent)]
+    State(#[from] state::OpenError),
+    /// Entries are missing between the log and the state.
+    #[error(
+        "state.redb has applied entry {applied}, but raft.redb ends at entry {last}. The files do \
+         not belong together: put back those that this node wrote last"
+    )]
+    StateAhead { applied: u64, last: u64 },
+    /// The data of this node differs from that of a majority.
+    #[error(transparent)]
+    Differs(Fault),
+    #[error(
+        "state.redb exists, but raft.redb is missing. Put the newest raft.redb back. Without it, \
+         this node has forgotten its votes and the last commands, and cannot take part any more"
+    )]
+    NoLog,
+    /// The node acknowledged votes or log entries that its data directory does not contain.
+    #[error(
+        "this data directory is an older copy: this node had {} log entries in term {} when it \
+         answered node {peer}, and now has {} in term {}. Put the newest data directory back. \
+         Without it, this node cannot take part any more",
+        acknowledged.entries, acknowledged.term, found.entries, found.term
+    )]
+    OlderCopy {
+        peer: NodeId,
+        /// The end of the log that this node acknowledged to the peer.
+        acknowledged: DurableLogEnd,
+        /// The end of the log in the data directory.
+        found: DurableLogEnd,
+    },
+    /// Another process with the same identity takes part in the cluster.
+    #[error(
+        "another process runs as node {node}, and serves clients at {address}. One of the two data \
+         directories is a copy. Stop the process that uses the copy, and delete the copy"
+    )]
+    RunsElsewhere {
+        node: NodeId,
+        /// Address of the other process for clients.
+        address: String,
+    },
+    #[error("cannot join the cluster: {reason}. `quorate cluster token` makes another token")]
+    NotInvited { reason: String },
+    /// The cluster goes on without this node.
+    #[error(
+        "this node was removed from the cluster. To use the server again, start it with an empty data \
+         directory and a token of `quorate cluster token`"
+    )]
+    Removed,
+    /// A member has begun a new cluster with its data.
+    #[error(
+        "`quorate repair quorum` has made node {node} the first node of another cluster, which replaces \
+         this one. To add this server to it, start it with an empty data directory and a token of \
+         `quorate cluster token`. If the repair was a mistake, stop node {node} and start this node again"
+    )]
+    Superseded { node: NodeId },
+    /// The data directory is empty, and the node may not form a cluster.
+    #[error(
+        "the data directory has no data, and cluster.form is false. Put the data directory back, restore \
+         a snapshot, or start this server with a token of `quorate cluster token --replaces`"
+    )]
+    NoData,
+    /// An earlier process has left a marker that this data directory must not be used.
+    #[error("{0}")]
+    Marked(&'static str),
+    #[error("cannot apply the committed entries of the log: {0}")]
+    Replay(Fault),
+    #[error("cannot start consensus: {0}")]
+    Consensus(String),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl StartError {
+    /// Returns true if the node would fail the same way at every start, until an operator acts.
+    pub fn needs_operator(&self) -> bool {
+        match self {
+            Self::Identity(_)
+            | Self::Genesis(_)
+            | Self::StateAhead { .. }
+            | Self::Differs(_)
+            | Self::NoLog
+            | Self::OlderCopy { .. }
+            | Self::RunsElsewhere { .. }
+            | Self::NotInvited { .. }
+            | Self::Superseded { .. }
+            | Self::NoData
+            | Self::Marked(_)
+            | Self::Removed => true,
+            Self::Log(error) => matches!(
+                error,
+                log::Error::Damaged { .. }
+                    | log::Error::Format { .. }
+                    | log::Error::Gap { .. }
+                    | log::Error::OtherNode { .. }
+                    | log::Error::OtherIncarnation { .. }
+                    | log::Error::OtherCluster { .. }
+            ),
+            Self::State(error) => matches!(
+                error,
+                state::OpenError::Damaged { .. }
+                    | state::OpenError::Format { .. }
+                    | state::OpenError::Identity { .. }
+            ),
+            Self::Replay(fault) => fault.needs_operator,
+            Self::Io(error) => error.kind() == io::ErrorKind::InvalidData,
+            Self::Bind { .. } | Self::DataDir { .. } | Self::Engine(_) | Self::Consensus(_) => {
+                false
+            }
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Binds the addresses of the table `[listen]`.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use quorate_http::server::HttpServer;
+use quorate_http::{Api, ApiLimits, ApiOptions};
+use quorate_raft::network::tcp::Incoming;
+use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::Metrics;
+use quorate_zmtp::{ConnectionEvent, ServerSecurity, Spawner, ZmtpServer};
+use tokio::sync::{mpsc, watch};
+
+use super::error::StartError;
+use crate::admin::{self, AdminState};
+use crate::config::Config;
+use crate::identity::NodeIdentity;
+use crate::leader_proxy::LeaderProxy;
+
+pub(crate) struct Listeners<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) driver: &'a Driver,
+    pub(crate) identity: Option<&'a NodeIdentity>,
+}
+
+impl Listeners<'_> {
+    pub(crate) fn nodes(&self) -> Result<Incoming, StartError> {
+        Incoming::bind(self.config.listen.raft.0).map_err(|error| unbound("nodes", error))
+    }
+
+    pub(crate) fn leader_proxy(&self) -> Result<Option<LeaderProxy>, StartError> {
+        let proxy = self.config.listen.leader_proxy.map(|address| LeaderProxy::bind(address.0));
+        proxy.transpose().map_err(|error| unbound("the leader proxy", error))
+    }
+
+    pub(crate) fn clients(
+        &self,
+        connections: usize,
+    ) -> Result<(ZmtpServer, mpsc::Receiver<ConnectionEvent>), StartError> {
+        let Self { config, driver, identity } = *self;
+        let security = match identity {
+            Some(identity) => identity.client_security(config.security.plain_clients, driver),
+            None => watch::channel(Arc::new(ServerSecurity::plain())).1,
+        };
+        let outbound_bytes = config.gateway.queued_bytes_per_connection.get() as usize;
+        let defaults = quorate_zmtp::Config::default();
+        let options = quorate_zmtp::Config {
+            connections,
+            outbound_bytes,
+            outbound_bytes_total: defaults.outbound_bytes_total.max(outbound_bytes),
+            ..defaults
+        };
+        let tasks = driver.clone();
+        let spawner = Spawner::new(move |task| drop(tasks.task(task)));
+        ZmtpServer::bind(config.listen.client.0, options, security, spawner)
+            .map_err(|error| unbound("clients", error))
+    }
+
+    pub(crate) async fn operators(
+        &self,
+        state: &Arc<AdminState>,
+    ) -> Result<HttpServer, StartError> {
+        let (address, own_name) = (self.config.listen.admin, self.config.admin_address());
+        let (router, identity) = (admin::router(Arc::clone(state)), self.identity.cloned());
+        let server = admin::serve(address, own_name.host(), router, identity, self.driver.clone());
+        server.await.map_err(|error| unbound("operators", format!("{address}: {error}")))
+    }
+
+    pub(crate) async fn monitoring(
+        &self,
+        state: &Arc<AdminState>,
+    ) -> Result<Option<HttpServer>, StartError> {
+        let Some(address) = self.config.listen.health else { return Ok(None) };
+        let own_name = self.config.admin_address();
+        let router = admin::health_router(Arc::clone(state));
+        let server = admin::serve(address, own_name.host(), router, None, self.driver.clone());
+        server.await.map(Some).map_err(|error| unbound("monitoring", format!("{address}: {error}")))
+    }
+
+    pub(crate) async fn http_clients(
+        &self,
+        limits: Option<ApiLimits>,
+        metrics: &Arc<Metrics>,
+        stopping: watch::Receiver<bool>,
+    ) -> Result<Option<(HttpServer, Arc<Api>)>, StartError> {
+        let Self { config, driver, identity } = *self;
+        let Some((address, limits)) = config.listen.http.zip(limits) else { return Ok(None) };
+        let options = ApiOptions {
+            address,
+            own_name: config.admin_address().host().to_owned(),
+            origins: config.http.origins.clone(),
+            clients: match identity {
+                Some(identity) => identity.http_clients(config.security.plain_clients),
+                None => Arc::new(|_| Ok(None)),
+            },
+            // Programs on this host, such as a proxy, need no encryption.
+            tls: identity.filter(|_| !address.ip().is_loopback()).map(|it| it.tls.clone()),
+            limits,
+            metrics: Arc::clone(metrics),
+            stopping,
+        };
+        let serving = quorate_http::serve(options, driver.clone()).await;
+        serving.map(Some).map_err(|error| unbound("HTTP clients", format!("{address}: {error}")))
+    }
+}
+
+fn unbound(what: &'static str, reason: impl Display) -> StartError {
+    StartError::Bind { what, reason: reason.to_string() }
+}

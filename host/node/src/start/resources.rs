@@ -1,0 +1,69 @@
+//! Opens what a node needs before it listens: the engine, the data directory and the identity.
+
+use std::sync::Arc;
+
+use quorate_engine::{CompilerProcess, Engine, FileCache, TracingDiagnostics};
+use quorate_gateway::genesis::Genesis;
+use quorate_raft::types::NodeId;
+use quorate_runtime::build::BuildInfo;
+use quorate_runtime::drive::Driver;
+use quorate_storage::file_disk::FileDisk;
+
+use super::error::StartError;
+use super::genesis::genesis;
+use super::memory_budget;
+use crate::config::Config;
+use crate::data_dir;
+use crate::identity::NodeIdentity;
+use crate::modules::{ModuleLog, ModuleLogLimiter};
+
+pub(crate) struct NodeResources {
+    pub(crate) node: NodeId,
+    pub(crate) disk: FileDisk,
+    pub(crate) identity: Option<NodeIdentity>,
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) genesis: Arc<Genesis>,
+    pub(crate) module_log: ModuleLog,
+}
+
+impl NodeResources {
+    pub(crate) async fn open(
+        config: &Config,
+        driver: &Driver,
+        compiler: Option<CompilerProcess>,
+    ) -> Result<Self, StartError> {
+        let module_log = ModuleLog::new(driver.clone());
+        let diagnostics =
+            ModuleLogLimiter::new(driver.clone(), TracingDiagnostics, module_log.clone());
+        let engine = Engine::new(quorate_engine::Config::default()).map_err(StartError::Engine)?;
+        let mut engine = engine.with_diagnostics(Arc::new(diagnostics));
+        if let Some(compiler) = compiler {
+            let bytes = memory_budget::for_compiler(config.node.memory);
+            engine = engine.with_compiler(compiler.limit_memory(bytes));
+        }
+        let genesis = Arc::new(genesis(config, &engine));
+        let data_dir = config.node.data_dir.clone();
+        if !config.has_data() && config.cluster.join.is_none() {
+            // Do not create a data directory if its first module cannot be used.
+            genesis.check()?;
+        }
+        let disk = driver.blocking(move || FileDisk::open(data_dir)).await;
+        let disk = disk.map_err(|error| StartError::DataDir { reason: error.to_string() })?;
+        let node = match config.node_id() {
+            Some(node) => node,
+            None => data_dir::node_id(&disk)?.unwrap_or(1),
+        };
+        let BuildInfo { version, commit, .. } = BuildInfo::current();
+        tracing::info!(commit, data_dir = %disk.path().display(), "Quorate {version} starts as node {node}");
+        let identity = match &config.security.identity {
+            Some(directory) => Some(NodeIdentity::start(directory, node, driver).await?),
+            None => None,
+        };
+        let code = disk.path().join("code");
+        let cache = FileCache::open(&code).map_err(|error| StartError::DataDir {
+            reason: format!("{}: {error}", code.display()),
+        })?;
+        let engine = Arc::new(engine.with_cache(cache));
+        Ok(Self { node, disk, identity, engine, genesis, module_log })
+    }
+}

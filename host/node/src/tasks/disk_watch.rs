@@ -1,0 +1,62 @@
+//! Watches the disk: its free space, writes that hang, and damaged data.
+
+use std::time::Duration;
+
+use quorate_core::state::Fault;
+use quorate_storage::reserve::Needs;
+
+use crate::context::NodeContext;
+use crate::data_dir::LOG_FILE;
+
+/// Pause between two looks at the writes of the log.
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// Pause between two scrubs of the state.
+const SCRUB_PAUSE: Duration = Duration::from_secs(600);
+/// A disk that completes no write during so many rounds has failed: 30 s.
+const STALLED_ROUNDS_MAX: u32 = 60;
+/// Pause between two checks of the free disk space. The reserve must have room for the writes of
+/// this time.
+const DISK_CHECK_PAUSE: Duration = Duration::from_millis(100);
+
+/// Reads `state.redb` again and again, at a limited rate, so that damage is found while other nodes
+/// still have the data. The node fails if there is any.
+pub(crate) async fn scrub(node: NodeContext) {
+    loop {
+        node.driver.sleep(SCRUB_PAUSE).await;
+        let started = node.driver.now();
+        if let Err(fault) = node.state.scrub().await {
+            return node.failure.set(fault);
+        }
+        let took = node.driver.now().saturating_duration_since(started);
+        tracing::debug!(?took, "scrubbed the state");
+    }
+}
+
+/// Fails the node if its disk hangs. A leader would otherwise go on, and could never store its data.
+/// Counts rounds, because a process that is paused does not write either.
+pub(crate) async fn watch_log(node: NodeContext) {
+    let (mut last, mut rounds) = (None, 0);
+    while rounds < STALLED_ROUNDS_MAX {
+        node.driver.sleep(ROUND_PAUSE).await;
+        let waits_after = node.log.waits_after();
+        rounds = if waits_after.is_some() && waits_after == last { rounds + 1 } else { 0 };
+        last = waits_after;
+    }
+    node.failure.set(Fault::new(format!("{LOG_FILE}: the disk has not written anything for 30 s")));
+}
+
+/// Checks the free disk space, so that this node can refuse commands before the disk is full.
+pub(crate) async fn watch_free_space(node: NodeContext) {
+    loop {
+        node.driver.sleep(DISK_CHECK_PAUSE).await;
+        let (reserve, state) = (node.reserve.clone(), node.state.clone());
+        let check = move || {
+            let unwritten = state.unflushed_bytes() as u64;
+            reserve.look(Needs { unwritten, reusable: state.reusable_bytes()? })
+        };
+        if let Err(error) = node.driver.blocking(check).await {
+            let message = format!("cannot check the free disk space: {error}");
+            return node.failure.set(Fault::new(message));
+        }
+    }
+}

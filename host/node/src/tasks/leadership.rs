@@ -1,0 +1,73 @@
+//! Transfers leadership to another node.
+
+use std::time::Duration;
+
+use quorate_core::state::Fault;
+use quorate_raft::types::NodeId;
+
+use crate::context::NodeContext;
+use crate::health;
+
+/// Transfers leadership to a fit node, if this one has too little disk space or is drained.
+pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
+    let is_unfit = node.reserve.is_low() || is_drained;
+    if !is_unfit || !node.consensus.leadership().is_leader {
+        return;
+    }
+    let mut fit = node.consensus.voter_reports();
+    let answering = node.consensus.status().answering;
+    fit.retain(|peer, report| report.has_room && !report.is_drained && answering.contains(peer));
+    // A transfer without a majority would fail, and end this node.
+    if fit.is_empty() || health::catch_up(node).await.is_err() {
+        return;
+    }
+    let may_lead = |peer| fit.contains_key(&peer);
+    if transfer(node, transfer_time(node), may_lead).await {
+        tracing::info!("transferred leadership, because this node is drained or lacks disk space");
+    } else {
+        // openraft never cancels a transfer. This node can lead again only in a new process.
+        let message = "this node should not lead, and no other node took over leadership";
+        node.failure.set(Fault::new(message));
+    }
+}
+
+/// Returns the usual time for a [`transfer`].
+pub(super) fn transfer_time(node: &NodeContext) -> Duration {
+    node.settings.timing.election_max * 2
+}
+
+/// Transfers leadership to the voter with the newest log among those that `may_lead`. Prefers
+/// voters that answer. Returns false if another node should lead, and none does after `time_max`.
+pub(crate) async fn transfer(
+    node: &NodeContext,
+    time_max: Duration,
+    may_lead: impl Fn(NodeId) -> bool,
+) -> bool {
+    if !node.consensus.leadership().is_leader {
+        return true;
+    }
+    let status = node.consensus.status();
+    let voters = status.voters.newest();
+    let others = status
+        .replicated
+        .iter()
+        .filter(|(peer, _)| **peer != node.id() && voters.contains(peer) && may_lead(**peer));
+    let reports = node.consensus.voter_reports();
+    let is_drained = |peer| reports.get(peer).is_some_and(|report| report.is_drained);
+    let best = others.max_by_key(|(peer, matched)| {
+        (status.answering.contains(peer), !is_drained(*peer), **matched)
+    });
+    let Some((target, _)) = best else {
+        return false;
+    };
+    if node.consensus.transfer_leadership(*target).await.is_err() {
+        return false;
+    }
+    let mut leadership = node.consensus.watch_leadership();
+    let transferred = leadership
+        .wait_for(|now| !now.is_leader && now.leader.is_some_and(|leader| leader != node.id()));
+    tokio::select! {
+        transferred = transferred => transferred.is_ok(),
+        () = node.driver.sleep(time_max) => false,
+    }
+}
