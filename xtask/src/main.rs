@@ -1,6 +1,7 @@
 //! Commands for developers of Quorate: `cargo xtask COMMAND`.
 
 mod check;
+mod executables;
 mod module_c;
 mod modules;
 mod package;

@@ -1,14 +1,16 @@
 //! `cargo xtask modules`: builds the modules that ship.
 //!
-//! Replaces the files in `modules/prebuilt`. With `--check`, changes nothing: it fails if a new
-//! build has other imports, exports, limits or manifest than the prebuilt module, or behaves
-//! differently when its script runs. The bytes may differ, because they depend on the compiler.
+//! Replaces the files in `modules/prebuilt`. With `--check`, keeps them: it fails if a new build
+//! has other imports, exports, limits or manifest than the prebuilt module, or behaves differently
+//! when its script runs. The bytes may differ, because they depend on the compiler.
+//!
+//! Both forms record a digest of the sources, which `cargo xtask test` checks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_toolchain::{GuestToolchain, TARGET, process};
 use sha2::{Digest, Sha256};
 
@@ -25,7 +27,7 @@ const SOURCES: &str = "SOURCES";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ModulesArgs {
-    /// Compare the modules with those in modules/prebuilt, and change nothing
+    /// Compare the modules with those in modules/prebuilt, and update only the file SOURCES
     #[arg(long)]
     check: bool,
 }
@@ -36,18 +38,14 @@ pub(crate) fn set_up_compiler() -> Result<GuestToolchain> {
         .map_err(|error| anyhow!("{error}\n  hint: {}", error.hint()))
 }
 
-/// Compares the modules with those in `modules/prebuilt`, if their sources have changed since the
-/// last comparison.
-pub(crate) fn check_if_changed() -> Result<()> {
-    let compared = prebuilt_dir().join(SOURCES);
-    let sources = sources_digest()?;
-    if fs::read_to_string(&compared).is_ok_and(|last| last == sources) {
-        return Ok(());
-    }
-    run(&ModulesArgs { check: true })?;
-    module_c::check()?;
-    println!("commit modules/prebuilt/{SOURCES}, so that this comparison is not repeated");
-    write(&compared, sources.as_bytes())
+/// Fails if the sources have changed since the prebuilt modules were last built or compared.
+pub(crate) fn check_sources() -> Result<()> {
+    ensure!(
+        read(&prebuilt_dir().join(SOURCES))? == sources_digest()?.as_bytes(),
+        "the sources of the prebuilt modules have changed: run `cargo xtask modules --check`, \
+         and commit modules/prebuilt/{SOURCES}"
+    );
+    Ok(())
 }
 
 /// Returns a digest of the prebuilt modules and of their sources.
@@ -56,11 +54,10 @@ fn sources_digest() -> Result<String> {
     let mut files = ["prebuilt/SHA256SUMS", "counter-c/counter.c", "counter-c/quorate.h"]
         .map(|file| root.join("modules").join(file))
         .to_vec();
-    add_files(&root.join("guest-sdk/src"), &mut files)?;
+    add_files(&root.join("guest-sdk"), &mut files)?;
     for module in MODULES {
         add_files(&root.join("modules").join(module), &mut files)?;
     }
-    files.retain(|file| !file.components().any(|part| part.as_os_str() == "tests"));
     files.sort();
     let mut hasher = Sha256::new();
     for file in files {
@@ -69,13 +66,18 @@ fn sources_digest() -> Result<String> {
         hasher.update((bytes.len() as u64).to_le_bytes());
         hasher.update(bytes);
     }
-    Ok(hex(&hasher.finalize()) + "\n")
+    Ok(hex::encode(hasher.finalize()) + "\n")
 }
 
+/// Adds all files in a directory, except for tests.
 fn add_files(folder: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
     for entry in fs::read_dir(folder).with_context(|| format!("list {}", folder.display()))? {
         let path = entry?.path();
-        if path.is_dir() { add_files(&path, files)? } else { files.push(path) }
+        if !path.is_dir() {
+            files.push(path);
+        } else if !path.ends_with("tests") {
+            add_files(&path, files)?;
+        }
     }
     Ok(())
 }
@@ -93,7 +95,8 @@ pub(crate) fn run(arguments: &ModulesArgs) -> Result<()> {
     if !arguments.check {
         write(&prebuilt_dir().join("COMPILER"), compiler.as_bytes())?;
     }
-    Ok(())
+    module_c::check()?;
+    write(&prebuilt_dir().join(SOURCES), sources_digest()?.as_bytes())
 }
 
 /// Builds a module with its schema, and returns its file.
@@ -148,11 +151,14 @@ pub(crate) fn compare(module: &str, script: &str, built: &Path) -> Result<()> {
     if !fs::read_to_string(sums())?.lines().any(|other| other == line) {
         bail!("SHA256SUMS has another digest for {module}");
     }
+    let command = if module == script { "modules" } else { "module-c" };
     let script = workspace::root().join(format!("modules/{script}/behaviour.jsonl"));
     build_tools()?;
     let program = workspace::target_dir().join("debug/examples/compare_modules");
     let compared = process::read(Command::new(program).args([script.as_path(), &prebuilt, built]))
-        .with_context(|| format!("the prebuilt module {module} is out of date: build it again"))?;
+        .with_context(|| {
+            format!("the prebuilt module {module} is out of date: run `cargo xtask {command}`")
+        })?;
     println!("{module}: {}", compared.trim_end());
     Ok(())
 }
@@ -187,12 +193,8 @@ fn sums() -> PathBuf {
 
 /// Returns a line in the format of `sha256sum`.
 fn sum_line(module: &str, code: &[u8]) -> String {
-    let digest = hex(&Sha256::digest(code));
+    let digest = hex::encode(Sha256::digest(code));
     format!("{digest}  {module}.wasm")
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {

@@ -4,15 +4,14 @@
 //! `QUORATE_SEED` is first the seed of the run, and then a random one.
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use quorate_toolchain::process;
 
-use crate::{modules, workspace};
+use crate::executables::{self, TestExecutable};
+use crate::modules;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SoakArgs {
@@ -31,9 +30,7 @@ pub(crate) struct SoakArgs {
 
 #[derive(Debug, Clone)]
 struct SoakTest {
-    executable: PathBuf,
-    /// Folder of the test's crate. Cargo runs tests there too.
-    folder: PathBuf,
+    executable: TestExecutable,
     name: String,
 }
 
@@ -49,8 +46,6 @@ pub(crate) fn run(arguments: &SoakArgs) -> Result<()> {
 
     let mut random = fastrand::Rng::with_seed(seed.into());
     if !arguments.all {
-        // Cargo lists the tests in no fixed order.
-        tests.sort_by(|a, b| (&a.executable, &a.name).cmp(&(&b.executable, &b.name)));
         random.shuffle(&mut tests);
     }
     let end = Instant::now() + Duration::from_secs(60 * arguments.minutes);
@@ -89,39 +84,23 @@ pub(crate) fn run(arguments: &SoakArgs) -> Result<()> {
 
 /// Builds all tests, and lists the ignored ones.
 fn find_tests() -> Result<Vec<SoakTest>> {
-    let mut build = workspace::cargo();
-    build.args(["test", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]);
-    let messages = process::read(build.stderr(Stdio::inherit()))?;
     let mut tests = Vec::new();
-    for message in messages.lines() {
-        let message: serde_json::Value = serde_json::from_str(message)?;
-        let Some(executable) = message["executable"].as_str() else { continue };
-        if message["profile"]["test"] != true {
-            continue;
+    for executable in executables::build()? {
+        let listed = process::read(executable.command().args(["--list", "--ignored"]))?;
+        for name in listed.lines().filter_map(|line| line.strip_suffix(": test")) {
+            tests.push(SoakTest { executable: executable.clone(), name: name.to_owned() });
         }
-        let manifest = message["manifest_path"].as_str().context("an artifact has a manifest")?;
-        let folder = PathBuf::from(manifest).with_file_name("");
-        let listed = process::read(Command::new(executable).args(["--list", "--ignored"]))?;
-        let names = listed.lines().filter_map(|line| line.strip_suffix(": test"));
-        tests.extend(names.map(|name| SoakTest {
-            executable: executable.into(),
-            folder: folder.clone(),
-            name: name.to_owned(),
-        }));
     }
     Ok(tests)
 }
 
 fn run_test(test: &SoakTest, seed: u32) -> Result<()> {
     let began = Instant::now();
-    let mut command = Command::new(&test.executable);
+    let mut command = test.executable.command();
     command
         .args(["--ignored", "--exact", &test.name])
-        .current_dir(&test.folder)
         .env("QUORATE_SEED", seed.to_string())
-        .env("QUORATE_BINARY", workspace::quorate())
-        .env(modules::COMPILER_REQUIRED, "1")
-        .stdin(Stdio::null());
+        .env(modules::COMPILER_REQUIRED, "1");
     let output = command.output().with_context(|| format!("run {command:?}"))?;
     let seconds = began.elapsed().as_secs();
     let stderr = String::from_utf8_lossy(&output.stderr);

@@ -1,25 +1,72 @@
 //! `cargo xtask test`: runs the tests that must pass before a merge.
 
+use std::cmp::Reverse;
 use std::env;
-use std::thread::available_parallelism;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::process::Command;
+use std::sync::Mutex;
+use std::thread::{self, available_parallelism};
 
-use anyhow::Result;
-use quorate_toolchain::process;
+use anyhow::{Context as _, Result, ensure};
 
-use crate::{check, modules, workspace};
+use crate::{check, executables, modules, workspace};
 
-/// Environment variable with the number of tests that run at the same time.
+/// Environment variable with the number of tests that one executable runs at the same time.
 const TEST_THREADS: &str = "RUST_TEST_THREADS";
+/// Number of executables that run at the same time. Many end with one long test, or wait for nodes.
+const EXECUTABLES_AT_ONCE: usize = 2;
 
 pub(crate) fn run() -> Result<()> {
-    check::run()?;
-    let mut tests = workspace::cargo();
-    tests.args(["test", "--workspace"]).env("QUORATE_BINARY", workspace::quorate());
+    check::formatting()?;
+    let mut executables = executables::build()?;
+    // The largest ones take the longest, so they must not start last.
+    executables.sort_by_key(|it| Reverse(fs::metadata(&it.path).map_or(0, |file| file.len())));
+    let mut doctests = executables::cargo_test();
+    doctests.args(["--doc", "--no-fail-fast"]);
+    let mut suites = vec![("doctests".to_owned(), doctests)];
+    for executable in &executables {
+        let name = executable.path.file_name().unwrap_or_default();
+        suites.push((name.to_string_lossy().into_owned(), executable.command()));
+    }
+
+    let suites = Mutex::new(suites.into_iter());
+    let next = || suites.lock().ok()?.next();
+    let failed = Mutex::new(Vec::new());
+    thread::scope(|scope| {
+        for _ in 0..EXECUTABLES_AT_ONCE {
+            scope.spawn(|| {
+                while let Some((name, command)) = next() {
+                    if let Err(error) = run_suite(&name, command) {
+                        failed.lock().expect("no thread panics").push(format!("{error:#}"));
+                    }
+                }
+            });
+        }
+    });
+    let mut failed = failed.into_inner()?;
+    failed.extend(modules::check_sources().err().map(|error| format!("{error:#}")));
+    ensure!(failed.is_empty(), "{}", failed.join("\n"));
+    Ok(())
+}
+
+/// Runs tests, and then prints their output in one piece. Until then, it is in a log file.
+fn run_suite(name: &str, mut command: Command) -> Result<()> {
     if env::var_os(TEST_THREADS).is_none() {
         // The tests with clusters spend most of their time waiting.
         let threads = 2 * available_parallelism().map_or(1, usize::from);
-        tests.env(TEST_THREADS, threads.to_string());
+        command.env(TEST_THREADS, threads.to_string());
     }
-    process::run(&mut tests)?;
-    modules::check_if_changed()
+    let logs = workspace::target_dir().join("test-logs");
+    let path = logs.join(name);
+    let log = fs::create_dir_all(&logs).and_then(|()| File::create(&path));
+    let log = log.with_context(|| format!("create {}", path.display()))?;
+    println!("running {name}");
+    command.stdout(log.try_clone()?).stderr(log);
+    let status = command.status().with_context(|| format!("run {command:?}"))?;
+    let mut stdout = io::stdout().lock();
+    writeln!(stdout, "--- {name}")?;
+    stdout.write_all(&fs::read(&path)?)?;
+    ensure!(status.success(), "{name} failed ({status}): see {}", path.display());
+    Ok(())
 }
