@@ -5,6 +5,9 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::FormatTime;
+
 use crate::trace::Trace;
 use crate::{coverage, randomness, run};
 
@@ -12,6 +15,8 @@ use crate::{coverage, randomness, run};
 pub const RUN_SEED: &str = "QUORATE_RUN_SEED";
 /// File for the trace.
 const TRACE: &str = "QUORATE_TRACE";
+/// Filter for the log of the nodes, such as `info,openraft::replication=debug`.
+const LOG: &str = "QUORATE_LOG";
 /// Stack of the simulation thread, which also runs the module.
 const STACK_BYTES: usize = 64 << 20;
 /// Number of trace lines that a failure prints.
@@ -33,7 +38,12 @@ pub fn run_here(seed: u64) {
     randomness::seed_process(seed);
     let run = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
-        .spawn(move || run::run(seed, |trace| drop(watch(seed, trace))))
+        .spawn(move || {
+            run::run(seed, |trace| {
+                print_log();
+                drop(watch(seed, trace));
+            })
+        })
         .expect("a thread");
     let outcome = run.join().expect("the simulation does not panic");
     let trace = outcome.trace;
@@ -48,6 +58,19 @@ pub fn run_here(seed: u64) {
         print_violations(seed, &trace);
         panic!("the run violated an invariant");
     }
+}
+
+/// Prints the log of all nodes with the simulated time, if [`LOG`] is set.
+fn print_log() {
+    let Ok(filter) = std::env::var(LOG) else { return };
+    struct SimulatedTime(tokio::time::Instant);
+    impl FormatTime for SimulatedTime {
+        fn format_time(&self, writer: &mut Writer<'_>) -> std::fmt::Result {
+            write!(writer, "{:>10}", self.0.elapsed().as_micros())
+        }
+    }
+    let timer = SimulatedTime(tokio::time::Instant::now());
+    tracing_subscriber::fmt().with_env_filter(filter).with_timer(timer).with_ansi(false).init();
 }
 
 fn save_trace(trace: &Trace) {
