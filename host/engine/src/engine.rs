@@ -1,10 +1,10 @@
 //! Loads modules, and creates instances for operations and queries.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorate_core::context::CallContext;
+use parking_lot::Mutex;
 use quorate_core::module::{
     CallResult, Export, Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
 };
@@ -213,7 +213,8 @@ impl Engine {
         json: &str,
         ticks: u64,
     ) -> Result<CallResult, QueryError> {
-        self.convert(hash, limits, Export::PayloadFromJson, kind, json.as_bytes(), ticks)
+        let mut runner = self.query_runner(hash, limits)?;
+        Ok(runner.convert(Export::PayloadFromJson, kind, json.as_bytes(), ticks)?)
     }
 
     /// Converts a payload to JSON with the export `quorate_payload_to_json`. Otherwise works like
@@ -229,21 +230,7 @@ impl Engine {
         payload: &[u8],
         ticks: u64,
     ) -> Result<CallResult, QueryError> {
-        self.convert(hash, limits, Export::PayloadToJson, kind, payload, ticks)
-    }
-
-    fn convert(
-        &self,
-        hash: ModuleHash,
-        limits: &ModuleLimits,
-        export: Export,
-        kind: PayloadKind,
-        bytes: &[u8],
-        ticks: u64,
-    ) -> Result<CallResult, QueryError> {
-        let input = [&[kind as u8], bytes].concat();
-        let mut runner = self.query_runner(hash, limits)?;
-        Ok(runner.call_export(export, &input, &mut CallContext::default(), ticks)?)
+        Ok(self.query_runner(hash, limits)?.convert(Export::PayloadToJson, kind, payload, ticks)?)
     }
 
     /// Works like [`Modules::instantiate`], but sends diagnostics of this instance to
@@ -262,7 +249,7 @@ impl Engine {
     }
 
     fn loaded(&self, hash: ModuleHash) -> Result<Arc<CompiledModule>, Fault> {
-        let loaded = lock(&self.modules).get(hash).map(|loaded| Arc::clone(&loaded.code));
+        let loaded = self.modules.lock().get(hash).map(|loaded| Arc::clone(&loaded.code));
         loaded.ok_or_else(|| Fault::new(format!("module {hash} is not loaded")))
     }
 
@@ -275,7 +262,7 @@ impl Engine {
         limits: &ModuleLimits,
     ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
         let admission_limits = AdmissionLimits::from(limits);
-        if let Some(loaded) = lock(&self.modules).get(hash)
+        if let Some(loaded) = self.modules.lock().get(hash)
             && loaded.limits == admission_limits
         {
             return Ok(Ok(loaded.manifest.clone()));
@@ -289,24 +276,24 @@ impl Engine {
             Ok(manifest) => manifest,
             Err(rejected) => return Ok(Err(rejected)),
         };
-        if lock(&self.modules).set_limits(hash, admission_limits) {
+        if self.modules.lock().set_limits(hash, admission_limits) {
             return Ok(Ok(manifest));
         }
-        let _compiling = lock(compiling);
+        let _compiling = compiling.lock();
         // Another thread may have compiled the module in the meantime.
-        if lock(&self.modules).set_limits(hash, admission_limits) {
+        if self.modules.lock().set_limits(hash, admission_limits) {
             return Ok(Ok(manifest));
         }
         let code = match self.compile(hash, code, &manifest) {
             Ok(code) => code,
             // Another thread was faster.
-            Err(_) if lock(&self.modules).set_limits(hash, admission_limits) => {
+            Err(_) if self.modules.lock().set_limits(hash, admission_limits) => {
                 return Ok(Ok(manifest));
             }
             Err(fault) => return Err(fault),
         };
         let loaded = LoadedModule { manifest: manifest.clone(), code, limits: admission_limits };
-        lock(&self.modules).insert(hash, loaded);
+        self.modules.lock().insert(hash, loaded);
         Ok(Ok(manifest))
     }
 
@@ -398,7 +385,7 @@ impl Modules for Engine {
     }
 
     fn is_loaded(&self, hash: ModuleHash) -> bool {
-        lock(&self.modules).contains(hash)
+        self.modules.lock().contains(hash)
     }
 
     fn level_max(&self) -> u32 {
@@ -412,9 +399,4 @@ impl Modules for Engine {
     ) -> Result<Box<dyn Instance>, Fault> {
         self.instantiate_with_diagnostics(hash, limits, Arc::clone(&self.diagnostics))
     }
-}
-
-/// Ignores poisoning. The data is valid even after a panic, because each change is one insertion.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,6 +8,7 @@ use quorate_core::context::CallContext;
 use quorate_core::module::{CallResult, Export, Instance, Trap};
 use quorate_core::state::Fault;
 
+use crate::PayloadKind;
 use crate::compiled_module::CompiledModule;
 use crate::engine::QueryError;
 use crate::guest::Guest;
@@ -74,7 +75,23 @@ impl<'a> QueryRunner<'a> {
         self.call_export(Export::Query, input, context, ticks)
     }
 
-    pub(crate) fn call_export(
+    /// Calls [`Export::PayloadFromJson`] or [`Export::PayloadToJson`]. Otherwise works like
+    /// [`Engine::payload_from_json`](crate::Engine::payload_from_json).
+    ///
+    /// # Errors
+    /// A [`Fault`] of this node.
+    pub fn convert(
+        &mut self,
+        export: Export,
+        kind: PayloadKind,
+        bytes: &[u8],
+        ticks: u64,
+    ) -> Result<CallResult, Fault> {
+        let input = [&[kind as u8], bytes].concat();
+        self.call_export(export, &input, &mut CallContext::default(), ticks)
+    }
+
+    fn call_export(
         &mut self,
         export: Export,
         input: &[u8],

@@ -5,48 +5,57 @@ use quorate_core::entry::Operation;
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_protocol::SessionId;
 
+use super::Gateway;
 use super::batcher::Requester;
 use super::handle::{
     AdminRequest, CloseRefused, CloseReply, InFlight, ProposalRefused, ProposalReply,
     SessionFilter, SessionStatus, send_reply,
 };
+use super::leader::Leader;
 use super::reads::PendingRead;
 use super::sessions::LiveSession;
-use super::{Gateway, Role};
 
 impl Gateway {
     pub(super) fn handle_admin_request(&mut self, request: AdminRequest) {
-        match request {
-            AdminRequest::Sessions { filter, reply } => {
-                send_reply(reply, self.session_statuses(filter));
+        match (request, self.leader()) {
+            (AdminRequest::Sessions { filter, reply }, leader) => {
+                send_reply(reply, leader.map(|leader| leader.session_statuses(filter)));
             }
-            AdminRequest::Propose { operation, reply } => self.propose_for_admin(*operation, reply),
-            AdminRequest::CloseSession { session, reply } => match &self.role {
-                // A deposed leader must not say that there is no such session.
-                Role::Leader(leader) if leader.sessions.get(session).is_none() => {
-                    self.reads.push(PendingRead::CloseSession { session, reply });
+            (AdminRequest::Propose { operation, reply }, Some(mut leader)) => {
+                leader.propose_for_admin(*operation, reply);
+            }
+            (AdminRequest::CloseSession { session, reply }, Some(mut leader)) => {
+                if leader.state.sessions.get(session).is_some() {
+                    leader.close_for_admin(session, reply);
+                } else {
+                    // A deposed leader must not say that there is no such session.
+                    leader.reads.push(PendingRead::CloseSession { session, reply });
                 }
-                _ => self.close_for_admin(session, reply),
-            },
+            }
+            (AdminRequest::Propose { reply, .. }, None) => {
+                send_reply(reply, Err(ProposalRefused::NotLeader));
+            }
+            (AdminRequest::CloseSession { reply, .. }, None) => {
+                send_reply(reply, Err(CloseRefused::NotLeader));
+            }
         }
     }
+}
 
-    fn session_statuses(&self, filter: SessionFilter) -> Option<Vec<SessionStatus>> {
-        let Role::Leader(leader) = &self.role else {
-            return None;
-        };
-        let sessions = &leader.sessions;
+impl Leader<'_> {
+    fn session_statuses(&self, filter: SessionFilter) -> Vec<SessionStatus> {
+        let sessions = &self.state.sessions;
         let status = |session| Some(self.session_status(session, sessions.get(session)?));
-        Some(match filter {
+        match filter {
             SessionFilter::All => {
                 sessions.iter().filter_map(|(session, _)| status(session)).collect()
             }
             SessionFilter::Only(sessions) => sessions.into_iter().filter_map(status).collect(),
-        })
+        }
     }
 
     fn session_status(&self, session: SessionId, live: &LiveSession) -> SessionStatus {
-        let connection = live.connection.and_then(|id| self.connections.get(id));
+        let connection = live.connection.and_then(|id| self.clients.connections.get(id));
         let now = self.deps.driver.now();
         SessionStatus {
             session,
@@ -63,9 +72,6 @@ impl Gateway {
     }
 
     fn propose_for_admin(&mut self, operation: Operation, reply: ProposalReply) {
-        if !matches!(self.role, Role::Leader(_)) {
-            return send_reply(reply, Err(ProposalRefused::NotLeader));
-        }
         let needs_space =
             matches!(operation, Operation::ModuleChunk { .. } | Operation::MigrationStep { .. });
         if !self.batcher.has_internal_room() || (needs_space && self.lacks_space) {
@@ -77,10 +83,7 @@ impl Gateway {
     /// Closes a session. A session that this node does not know must not exist: see
     /// [`PendingRead::CloseSession`].
     pub(super) fn close_for_admin(&mut self, session: SessionId, reply: CloseReply) {
-        let Role::Leader(leader) = &self.role else {
-            return send_reply(reply, Err(CloseRefused::NotLeader));
-        };
-        let Some(live) = leader.sessions.get(session) else {
+        let Some(live) = self.state.sessions.get(session) else {
             return send_reply(reply, Err(CloseRefused::NoSession));
         };
         if !self.batcher.has_internal_room() {
@@ -91,26 +94,14 @@ impl Gateway {
         let operation = Operation::CloseSession { session, generation: live.generation };
         self.batcher.push_internal(operation, Requester::AdminClose { session, reply });
     }
+}
 
-    /// The event that the session has ended comes later, with the same entry.
-    pub(super) fn admin_close_completed(
-        &mut self,
-        session: SessionId,
-        reply: CloseReply,
-        result: &OperationResult,
-    ) {
-        let closed = match result {
-            OperationResult::Ended(_) => Ok(()),
-            OperationResult::Refused(Refusal::NoSession) => Err(CloseRefused::NoSession),
-            OperationResult::Refused(Refusal::Fenced) => Err(CloseRefused::Continued),
-            _ => Err(CloseRefused::Busy),
-        };
-        if closed.is_ok()
-            && let Role::Leader(leader) = &mut self.role
-            && let Some(live) = leader.sessions.get_mut(session)
-        {
-            live.is_closed_by_administrator = true;
-        }
-        send_reply(reply, closed);
+/// Returns the answer for an administrator who has closed a session.
+pub(super) fn close_result(result: &OperationResult) -> Result<(), CloseRefused> {
+    match result {
+        OperationResult::Ended(_) => Ok(()),
+        OperationResult::Refused(Refusal::NoSession) => Err(CloseRefused::NoSession),
+        OperationResult::Refused(Refusal::Fenced) => Err(CloseRefused::Continued),
+        _ => Err(CloseRefused::Busy),
     }
 }

@@ -3,13 +3,13 @@
 use std::fmt;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 
 use quorate_core::query;
 use quorate_core::records::RESERVED_CAPABILITIES;
 use quorate_core::state::{Fault, StateView};
 use quorate_protocol::SessionId;
 use quorate_runtime::metrics::Metrics;
-use quorate_storage::BoxFuture;
 
 /// Identifies a client's connection. Never reused while the process runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_core::apply::ApplyEvent;
+use quorate_core::apply::{ApplyEvent, EntryResult};
 use quorate_core::module::Trap;
 use quorate_core::result::{EndReason, OperationResult, Refusal, Response, Shortage};
 use quorate_protocol::v2::{Outcome, RejectReason, ServerMessage, SessionCloseReason};
@@ -12,12 +12,14 @@ use quorate_raft::types::AppliedEntry;
 use quorate_runtime::drive::Instant;
 use quorate_runtime::metrics::{Reason, RequestKind, Slug, Stage, observe};
 
+use super::Gateway;
+use super::admin_requests::close_result;
 use super::batcher::Requester;
 use super::client_socket::ConnectionId;
+use super::clients::{Clients, DISK_FULL, OVERLOADED};
 use super::connections::{CommandId, SessionBinding};
 use super::handle::{CloseRefused, ProposalRefused, Proposed, send_reply};
-use super::replies::{DISK_FULL, OVERLOADED};
-use super::{Gateway, Role};
+use super::leader::Leader;
 
 /// An entry that this node proposed, and that was applied or lost.
 pub(super) struct CompletedEntry {
@@ -30,54 +32,48 @@ pub(super) struct CompletedEntry {
 
 impl Gateway {
     pub(super) fn entry_completed(&mut self, entry: CompletedEntry) {
+        let CompletedEntry { term, submitted_at, requesters, result } = entry;
         self.deps.metrics.proposals_pending.dec();
-        self.batcher.completed(entry.requesters.len());
-        let AppliedEntry { applied, began, ended } = match entry.result {
-            Ok(applied) => applied,
+        self.batcher.completed(requesters.len());
+        match &result {
+            Ok(_) => self.deps.metrics.proposals_committed.inc(),
             Err(error) => {
-                self.deps.metrics.proposals_failed.inc();
-                tracing::debug!(%error, term = entry.term, "an entry was not applied");
-                for requester in entry.requesters {
-                    self.refuse(requester, &error);
-                }
-                return;
+                tracing::debug!(%error, term, "an entry was not applied");
+                self.deps.metrics.proposals_failed.inc()
             }
         };
-        self.deps.metrics.proposals_committed.inc();
         // If this node leads again in a later term, it has loaded its state after this entry.
-        let is_current = self.leads_in(entry.term);
-        for (requester, result) in entry.requesters.into_iter().zip(&applied.results) {
-            self.operation_completed(requester, applied.index, result, is_current);
-        }
-        if is_current {
-            for event in &applied.events {
-                self.handle_apply_event(*event);
+        match (&result, self.leader_in(term)) {
+            (Ok(entry), Some(mut leader)) => leader.entry_applied(requesters, &entry.applied),
+            (Ok(AppliedEntry { applied, .. }), None) => {
+                for (requester, result) in requesters.into_iter().zip(&applied.results) {
+                    self.clients.operation_completed(requester, applied.index, result);
+                }
+            }
+            (Err(error), Some(mut leader)) => {
+                requesters.into_iter().for_each(|requester| leader.refuse(requester, error));
+            }
+            (Err(error), None) => {
+                requesters.into_iter().for_each(|requester| self.clients.refuse(requester, error));
             }
         }
-        if matches!(&self.role, Role::Leader(leader) if leader.timers.has_backlog) {
-            self.fire_timers();
+        if let Ok(AppliedEntry { began, ended, .. }) = result {
+            let metrics = &self.deps.metrics;
+            let queued = self.deps.driver.now().saturating_duration_since(ended);
+            metrics.stage(Stage::Commit, began.saturating_duration_since(submitted_at));
+            metrics.stage(Stage::Response, queued);
         }
-        let metrics = &self.deps.metrics;
-        let queued = self.deps.driver.now().saturating_duration_since(ended);
-        metrics.stage(Stage::Commit, began.saturating_duration_since(entry.submitted_at));
-        metrics.stage(Stage::Response, queued);
     }
+}
 
-    fn operation_completed(
-        &mut self,
-        requester: Requester,
-        index: u64,
-        result: &OperationResult,
-        is_current: bool,
-    ) {
+/// Results that need no state of a leader.
+impl Clients {
+    fn operation_completed(&mut self, requester: Requester, index: u64, result: &OperationResult) {
         match requester {
-            Requester::Nobody => {}
             Requester::AdminProposal { reply } => {
                 send_reply(reply, Ok(Proposed { index, result: result.clone() }));
             }
-            Requester::AdminClose { session, reply } => {
-                self.admin_close_completed(session, reply, result);
-            }
+            Requester::AdminClose { reply, .. } => send_reply(reply, close_result(result)),
             Requester::Command { connection, command, bytes, arrived_at } => {
                 let elapsed = self.deps.driver.now().saturating_duration_since(arrived_at);
                 let kind = RequestKind { kind: Slug("command") };
@@ -86,24 +82,8 @@ impl Gateway {
                 self.connections.command_done(connection, bytes);
                 self.command_completed(connection, command, result);
             }
-            Requester::KeyExpiry => {
-                if let Role::Leader(leader) = &mut self.role {
-                    leader.key_expiry.may_have_backlog = true;
-                }
-            }
             // Clients were redirected at the end of that term, and ask again.
-            requester if !is_current => self.refuse(requester, &ProposeError::NotLeader),
-            Requester::CreateSession { connection, nonce, secret } => {
-                self.session_created(connection, nonce, secret, result);
-            }
-            Requester::ContinueSession { connection, nonce, session } => {
-                self.session_continued(connection, nonce, session, result);
-            }
-            Requester::Acknowledgement { session } => self.acknowledged(session, result),
-            // If the session has ended, an event of this entry closes its connection.
-            Requester::CloseSession { connection } => self.closing_ended(connection),
-            Requester::Expiry { session } => self.expiry_completed(session),
-            Requester::Timer { due_us, name } => self.timer_completed(due_us, name),
+            requester => self.refuse(requester, &ProposeError::NotLeader),
         }
     }
 
@@ -113,14 +93,7 @@ impl Gateway {
         let may_take_effect = *error == ProposeError::Discarded;
         match requester {
             Requester::Command { connection, command, bytes, .. } => {
-                let outcome = if may_take_effect {
-                    Outcome::Unknown
-                } else if matches!(self.role, Role::Leader(_)) {
-                    // No quorum has confirmed lately that this node leads.
-                    OVERLOADED
-                } else {
-                    Outcome::NotLeader { leader: self.other_leader() }
-                };
+                let outcome = if may_take_effect { Outcome::Unknown } else { self.not_leader() };
                 self.connections.command_done(connection, bytes);
                 self.refuse_command(connection, command, outcome);
             }
@@ -129,15 +102,10 @@ impl Gateway {
                 if may_take_effect {
                     // A rejection would say that the request has no effect.
                     let reason = SessionCloseReason::NotLeaderAnymore;
-                    self.close_session(connection, reason, self.leader());
+                    self.close(connection, reason, self.leader());
                 } else {
                     let nonce = self.opening_ended(connection, nonce);
                     self.redirect_client(connection, nonce);
-                }
-            }
-            Requester::Acknowledgement { session } => {
-                if let Role::Leader(leader) = &mut self.role {
-                    leader.sessions.acknowledgement_lost(session);
                 }
             }
             Requester::CloseSession { connection } => self.closing_ended(connection),
@@ -157,9 +125,11 @@ impl Gateway {
                     ProposeError::Discarded | ProposeError::Stopped(_) => ProposalRefused::Unknown,
                 }),
             ),
-            Requester::Expiry { session } => self.expiry_completed(session),
-            Requester::Timer { due_us, name } => self.timer_completed(due_us, name),
-            Requester::KeyExpiry | Requester::Nobody => {}
+            Requester::Acknowledgement { .. }
+            | Requester::Expiry { .. }
+            | Requester::Timer { .. }
+            | Requester::KeyExpiry
+            | Requester::Nobody => {}
         }
     }
 
@@ -176,6 +146,74 @@ impl Gateway {
         let (index, outcome) = command_outcome(result);
         self.respond(id, command, index, outcome);
     }
+}
+
+impl Leader<'_> {
+    fn entry_applied(&mut self, requesters: Vec<Requester>, applied: &EntryResult) {
+        for (requester, result) in requesters.into_iter().zip(&applied.results) {
+            self.operation_completed(requester, applied.index, result);
+        }
+        for event in &applied.events {
+            self.handle_apply_event(*event);
+        }
+        if self.state.timers.has_backlog {
+            self.fire_timers();
+        }
+    }
+
+    fn operation_completed(&mut self, requester: Requester, index: u64, result: &OperationResult) {
+        match requester {
+            Requester::AdminClose { session, reply } => {
+                // The event that the session has ended comes later, with the same entry.
+                let closed = close_result(result);
+                if let Some(live) = self.state.sessions.get_mut(session).filter(|_| closed.is_ok())
+                {
+                    live.is_closed_by_administrator = true;
+                }
+                send_reply(reply, closed);
+            }
+            Requester::KeyExpiry => self.state.key_expiry.may_have_backlog = true,
+            Requester::CreateSession { connection, nonce, secret } => {
+                self.session_created(connection, nonce, secret, result);
+            }
+            Requester::ContinueSession { connection, nonce, session } => {
+                self.session_continued(connection, nonce, session, result);
+            }
+            Requester::Acknowledgement { session } => self.acknowledged(session, result),
+            // If the session has ended, an event of this entry closes its connection.
+            Requester::CloseSession { connection } => self.clients.closing_ended(connection),
+            // An expired session is removed by an event of its entry. Any other session goes on, or is
+            // proposed again at the next tick.
+            Requester::Expiry { session } => self.state.sessions.expiry_ended(session),
+            Requester::Timer { due_us, name } => self.state.timers.completed(due_us, name),
+            requester => self.clients.operation_completed(requester, index, result),
+        }
+    }
+
+    /// Does what [`Clients::refuse`] does, and lets this leader propose the operation again.
+    fn refuse(&mut self, requester: Requester, error: &ProposeError) {
+        let may_take_effect = *error == ProposeError::Discarded;
+        match requester {
+            // No quorum has confirmed lately that this node leads.
+            Requester::Command { connection, command, bytes, .. } if !may_take_effect => {
+                self.clients.connections.command_done(connection, bytes);
+                self.clients.refuse_command(connection, command, OVERLOADED);
+            }
+            Requester::CreateSession { connection, .. }
+            | Requester::ContinueSession { connection, .. }
+                if may_take_effect =>
+            {
+                let reason = SessionCloseReason::NotLeaderAnymore;
+                self.close_session(connection, reason, self.clients.leader());
+            }
+            Requester::Acknowledgement { session } => {
+                self.state.sessions.acknowledgement_lost(session);
+            }
+            Requester::Expiry { session } => self.state.sessions.expiry_ended(session),
+            Requester::Timer { due_us, name } => self.state.timers.completed(due_us, name),
+            requester => self.clients.refuse(requester, error),
+        }
+    }
 
     fn session_created(
         &mut self,
@@ -184,7 +222,7 @@ impl Gateway {
         secret: SessionSecret,
         result: &OperationResult,
     ) {
-        let nonce = self.opening_ended(id, nonce);
+        let nonce = self.clients.opening_ended(id, nonce);
         match result {
             OperationResult::Created { session, generation, timeout_ms } => {
                 let (session, generation, timeout_ms) = (*session, *generation, *timeout_ms);
@@ -209,18 +247,18 @@ impl Gateway {
                     }
                     _ => "the module refused the session".to_owned(),
                 };
-                self.reject(id, nonce, RejectReason::InvalidCapabilities, message);
+                self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, message);
                 self.deps.client_socket.close(id);
             }
             OperationResult::Refused(Refusal::TooManySessions) => {
                 let message = "the cluster has as many sessions as it allows".to_owned();
-                self.reject(id, nonce, RejectReason::TooManySessions, message);
+                self.clients.reject(id, nonce, RejectReason::TooManySessions, message);
             }
             OperationResult::Refused(Refusal::Superseded) => {
                 let message = "the session of this creation key is in use already".to_owned();
-                self.reject(id, nonce, RejectReason::Other, message);
+                self.clients.reject(id, nonce, RejectReason::Other, message);
             }
-            _ => self.reject(id, nonce, RejectReason::Overloaded, "busy".to_owned()),
+            _ => self.clients.reject(id, nonce, RejectReason::Overloaded, "busy".to_owned()),
         }
     }
 
@@ -231,11 +269,11 @@ impl Gateway {
         session: SessionId,
         result: &OperationResult,
     ) {
-        let nonce = self.opening_ended(id, nonce);
+        let nonce = self.clients.opening_ended(id, nonce);
         let OperationResult::Continued { generation, last_executed, lowest_pending, timeout_ms } =
             *result
         else {
-            self.reject(id, nonce, RejectReason::SessionExpired, String::new());
+            self.clients.reject(id, nonce, RejectReason::SessionExpired, String::new());
             return self.deps.client_socket.close(id);
         };
         self.bind(id, SessionBinding { session, generation }, timeout_ms);
@@ -250,27 +288,24 @@ impl Gateway {
     }
 
     fn session_opened(&mut self, id: ConnectionId, session: SessionId, message: ServerMessage) {
-        self.send(id, message);
-        self.send_topology(id);
+        self.clients.send(id, message);
+        self.clients.send_topology(id);
         self.send_requests(session);
     }
 
     /// Binds a session to a connection, and closes the connection that served the session before.
     fn bind(&mut self, id: ConnectionId, binding: SessionBinding, timeout_ms: u32) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
         let SessionBinding { session, generation } = binding;
         let timeout = Duration::from_millis(timeout_ms.into());
         let now = self.deps.driver.now();
-        let connection = self.connections.get_mut(id);
+        let connection = self.clients.connections.get_mut(id);
         let bound_to = connection.is_some().then_some(id);
-        let earlier = leader.sessions.bind(session, generation, timeout, bound_to, now);
+        let earlier = self.state.sessions.bind(session, generation, timeout, bound_to, now);
         if let Some(other) = connection.and_then(|connection| connection.binding.replace(binding))
             && other.session != session
         {
             // A connection serves one session. The other one goes on without a connection.
-            leader.sessions.unbind(other.session, id);
+            self.state.sessions.unbind(other.session, id);
         }
         if let Some(earlier) = earlier.filter(|earlier| *earlier != id) {
             self.close_session(earlier, SessionCloseReason::Superseded, None);
@@ -278,37 +313,13 @@ impl Gateway {
     }
 
     fn acknowledged(&mut self, session: SessionId, result: &OperationResult) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
         let OperationResult::Acknowledged { up_to } = result else {
-            return leader.sessions.acknowledgement_lost(session);
+            return self.state.sessions.acknowledgement_lost(session);
         };
         let now = self.deps.driver.now();
-        let acknowledged = leader.sessions.acknowledged(session, *up_to, now);
+        let acknowledged = self.state.sessions.acknowledged(session, *up_to, now);
         self.deps.metrics.server_requests_acked.inc_by(acknowledged as u64);
         self.send_requests(session);
-    }
-
-    /// A request to close a session was refused or lost, so the client may repeat it.
-    fn closing_ended(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.get_mut(id) {
-            connection.is_closing = false;
-        }
-    }
-
-    /// An expired session is removed by an event of its entry. Any other session goes on, or is
-    /// proposed again at the next tick.
-    fn expiry_completed(&mut self, session: SessionId) {
-        if let Role::Leader(leader) = &mut self.role {
-            leader.sessions.expiry_ended(session);
-        }
-    }
-
-    fn timer_completed(&mut self, due_us: u64, name: Vec<u8>) {
-        if let Role::Leader(leader) = &mut self.role {
-            leader.timers.completed(due_us, name);
-        }
     }
 
     /// Handles effects of an entry on others than its requesters.
@@ -317,18 +328,13 @@ impl Gateway {
             ApplyEvent::RequestsQueued(session) => self.send_requests(session),
             ApplyEvent::SessionEnded(session, reason) => self.session_ended(session, reason),
             ApplyEvent::TimerSet { due_us } => {
-                if let Role::Leader(leader) = &mut self.role {
-                    leader.timers.set(due_us);
-                }
+                self.state.timers.set(due_us);
             }
         }
     }
 
     fn session_ended(&mut self, session: SessionId, reason: EndReason) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let live = leader.sessions.remove(session);
+        let live = self.state.sessions.remove(session);
         let by_administrator = live.as_ref().is_some_and(|live| live.is_closed_by_administrator);
         let (slug, reason) = match reason {
             EndReason::Expired => ("expired", SessionCloseReason::Expired),

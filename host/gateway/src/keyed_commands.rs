@@ -7,55 +7,39 @@ use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::idempotency::StoredKeys;
 use quorate_core::module::ModuleHash;
 use quorate_core::state::{Fault, StateView};
-use quorate_protocol::v2::{ClientMessage, Outcome, SessionClaim, SessionCloseReason};
+use quorate_protocol::v2::{KeyLifetime, Outcome, SessionClaim};
 use quorate_runtime::drive::Instant;
 
 use super::batcher::Requester;
-use super::client_messages::{check_claim, key_of_client};
-use super::client_socket::{Caller, ConnectionId};
+use super::client_socket::ConnectionId;
 use super::connections::CommandId;
-use super::{Gateway, Role};
+use super::leader::Leader;
+use super::session_opening::{Continuation, check_claim, key_of_client};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-impl Gateway {
-    /// Returns the name of the client that uses a connection, if it has one.
-    pub(super) fn client_name(&self, id: ConnectionId) -> Option<String> {
-        let connection = self.connections.get(id)?;
-        match &connection.caller {
-            Some(caller) if caller.is_node() => connection.acts_for.clone(),
-            caller => caller.as_ref().map(|caller| caller.name.clone()),
-        }
-    }
+/// The fields of [`ClientMessage::KeyedCommand`](quorate_protocol::v2::ClientMessage::KeyedCommand).
+pub(super) struct KeyedCommand {
+    pub(super) key: [u8; 16],
+    pub(super) lifetime: KeyLifetime,
+    pub(super) fingerprint: [u8; 16],
+    pub(super) module: [u8; 32],
+    pub(super) session: Option<SessionClaim>,
+    pub(super) payload: Vec<u8>,
+}
 
-    /// Records the client for which a node of the cluster uses a connection.
-    pub(super) fn act_for(&mut self, id: ConnectionId, client: String) {
-        let connection = self.connections.get_mut(id);
-        match connection.filter(|it| it.caller.as_ref().is_some_and(Caller::is_node)) {
-            Some(connection) => {
-                connection.acts_for = Some(client).filter(|client| !client.is_empty());
-            }
-            None => self.close_session(id, SessionCloseReason::ProtocolError, None),
-        }
-    }
-
-    pub(super) fn keyed_command(&mut self, id: ConnectionId, message: ClientMessage) {
-        let ClientMessage::KeyedCommand {
-            correlation,
-            key,
-            lifetime,
-            fingerprint,
-            module,
-            session,
-            payload,
-        } = message
-        else {
-            return;
-        };
+impl Leader<'_> {
+    pub(super) fn keyed_command(
+        &mut self,
+        id: ConnectionId,
+        correlation: u64,
+        command: KeyedCommand,
+    ) {
+        let KeyedCommand { key, lifetime, fingerprint, module, session, payload } = command;
         let (command, bytes) = (CommandId::Keyed(correlation), payload.len());
-        let client = self.client_name(id);
+        let client = self.clients.client_name(id);
         if let Err(outcome) = self.check_keyed_command(id, bytes, client.as_deref(), session) {
-            return self.refuse_command(id, command, outcome);
+            return self.clients.refuse_command(id, command, outcome);
         }
         let header = KeyedCommandHeader {
             key: key_of_client(key, client.as_deref()),
@@ -75,15 +59,14 @@ impl Gateway {
         client: Option<&str>,
         claim: Option<SessionClaim>,
     ) -> Result<(), Outcome> {
-        let Role::Leader(leader) = &self.role else {
-            return Err(Outcome::NotLeader { leader: self.other_leader() });
-        };
         self.check_command(id, bytes)?;
         // If the session has ended, the command may be a repeat, and `core` still has the response.
-        let Some(claim) = claim.filter(|claim| leader.sessions.get(claim.session).is_some()) else {
+        let Some(claim) = claim.filter(|claim| self.state.sessions.get(claim.session).is_some())
+        else {
             return Ok(());
         };
-        match check_claim(&*self.deps.state.view(), client, claim.session, claim.secret, None) {
+        let claim = Continuation { session: claim.session, secret: claim.secret, received: None };
+        match check_claim(&*self.deps.state.view(), client, claim) {
             Ok(checked) => checked.map_err(|_| Outcome::NoSession),
             Err(fault) => {
                 self.deps.consensus.fail(fault);
@@ -93,13 +76,10 @@ impl Gateway {
     }
 
     pub(super) fn expire_keys(&mut self, now: Instant) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        if !self.batcher.has_internal_room() || !leader.key_expiry.is_due(now) {
+        if !self.batcher.has_internal_room() || !self.state.key_expiry.is_due(now) {
             return;
         }
-        match leader.key_expiry.next_operation(&*self.deps.state.view(), now) {
+        match self.state.key_expiry.next_operation(&*self.deps.state.view(), now) {
             Ok(Some(operation)) => self.batcher.push_internal(operation, Requester::KeyExpiry),
             Ok(None) => {}
             Err(fault) => self.deps.consensus.fail(fault),

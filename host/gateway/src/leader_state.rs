@@ -7,10 +7,15 @@ use quorate_core::query::{self, DueTimer, SessionSummary};
 use quorate_core::state::{Fault, StateView};
 use quorate_protocol::SessionId;
 use quorate_runtime::drive::Instant;
+use quorate_zmtp::RateLimit;
 
 use super::keyed_commands::KeyExpiry;
 use super::replicated_clock::ReplicatedClock;
 use super::sessions::Sessions;
+
+/// Requests per second for sessions that this leader does not know, or with a wrong secret. Further
+/// clients are told to try again later.
+const UNKNOWN_SESSIONS_PER_SECOND: u64 = 1000;
 
 #[derive(Debug)]
 pub(super) struct LeaderState {
@@ -21,6 +26,7 @@ pub(super) struct LeaderState {
     pub(super) key_expiry: KeyExpiry,
     /// A quorum is asked whether this node still leads, before sessions expire.
     pub(super) is_confirming_expiry: bool,
+    pub(super) unknown_sessions: RateLimit,
 }
 
 /// The part of the replicated state from which a new leader begins.
@@ -54,6 +60,7 @@ impl LeaderState {
             },
             key_expiry: KeyExpiry::new(now),
             is_confirming_expiry: false,
+            unknown_sessions: RateLimit::new(UNKNOWN_SESSIONS_PER_SECOND, now),
         }
     }
 }

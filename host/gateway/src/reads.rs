@@ -2,15 +2,17 @@
 //! section 6.4).
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use quorate_protocol::v2::ClientMessage;
 use quorate_protocol::{Nonce, SessionId};
 use quorate_raft::Consensus;
-use quorate_storage::BoxFuture;
 
+use super::Gateway;
 use super::client_socket::ConnectionId;
-use super::handle::CloseReply;
-use super::queries::PendingQuery;
+use super::clients::Clients;
+use super::handle::{CloseRefused, CloseReply, send_reply};
+use super::query_scheduler::PendingQuery;
+use super::session_opening::Opening;
 
 /// ReadIndex rounds that run at the same time.
 const ROUNDS_MAX: usize = 2;
@@ -23,7 +25,7 @@ pub(super) enum PendingRead {
     OpenSession {
         connection: ConnectionId,
         nonce: Nonce,
-        message: ClientMessage,
+        opening: Opening,
     },
     /// An administrator closes a session that this node does not know.
     CloseSession {
@@ -84,5 +86,62 @@ impl Reads {
     /// Waits for the end of a round. Returns `None` if none runs. Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<ReadRound> {
         self.rounds.next().await
+    }
+}
+
+impl Gateway {
+    pub(super) fn start_reads(&mut self) {
+        let time_us = self.leader().map_or(0, |leader| {
+            leader.reads.start(&leader.deps.consensus, leader.state.term);
+            // Without commands, the time of the replicated state stands still.
+            leader.state.clock.now_us(leader.deps.driver.now())
+        });
+        self.queries.start(&self.deps, time_us);
+    }
+
+    pub(super) fn reads_completed(&mut self, round: ReadRound) {
+        if !round.is_confirmed {
+            self.deps.metrics.read_indexes_failed.inc();
+        }
+        for read in round.reads {
+            let Some(mut leader) = self.leader_in(round.term) else {
+                self.clients.refuse_read(read);
+                continue;
+            };
+            match read {
+                PendingRead::Expiry if !round.is_confirmed => {
+                    leader.state.is_confirming_expiry = false
+                }
+                read if !round.is_confirmed => self.clients.refuse_read(read),
+                PendingRead::Query(query) => self.queries.push(query),
+                PendingRead::OpenSession { connection, nonce, opening } => {
+                    leader.open_confirmed_session(connection, nonce, opening);
+                }
+                PendingRead::CloseSession { session, reply } => {
+                    leader.close_for_admin(session, reply)
+                }
+                PendingRead::Expiry => leader.expire_sessions(),
+            }
+        }
+    }
+}
+
+impl Clients {
+    pub(super) fn refuse_read(&mut self, read: PendingRead) {
+        match read {
+            PendingRead::Query(query) => {
+                let id = query.connection;
+                self.connections.query_done(id, query.payload.len());
+                self.deps.respond_to_query(id, query.correlation, 0, self.not_leader());
+            }
+            PendingRead::OpenSession { connection, nonce, .. } => {
+                let nonce = self.opening_ended(connection, nonce);
+                self.redirect_client(connection, nonce);
+            }
+            PendingRead::CloseSession { reply, .. } => {
+                send_reply(reply, Err(CloseRefused::NotLeader));
+            }
+            PendingRead::Expiry => {}
+        }
     }
 }

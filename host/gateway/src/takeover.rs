@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_core::entry::Operation;
 use quorate_core::records::{FeatureLevels, MembershipPlan, PlannedMember};
 use quorate_core::state::Fault;
 use quorate_core::{levels, query};
-use quorate_storage::BoxFuture;
 
 use super::GatewayDeps;
 use super::leader_state::LoadedState;

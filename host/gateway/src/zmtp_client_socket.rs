@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use quorate_runtime::metrics::{Metrics, Reason, Slug};
-use quorate_storage::BoxFuture;
 use quorate_zmtp::curve::PublicKey;
 use quorate_zmtp::{ConnectionEvent, ConnectionRefusal, RoutingId, ZmtpServer};
 use tokio::sync::mpsc;

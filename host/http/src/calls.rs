@@ -19,7 +19,6 @@ use quorate_runtime::drive::Driver;
 
 use crate::api::{Api, ApiClient, StartedApi};
 use crate::cluster::Cluster;
-use crate::hex::{hex, unhex};
 use crate::leader_client::{Attempts, LeaderAnswer, Message, RequestError};
 use crate::payloads::{EncodeError, RequestJson};
 use crate::problem::{Applied, EarlierSender, Problem};
@@ -187,7 +186,8 @@ pub(crate) async fn success(cluster: &Cluster, outcome: Outcome) -> Result<Vec<u
             let detail = json.ok().map(|json| serde_json::from_str(&json).unwrap_or(json));
             let title = "the module refused this";
             let status = StatusCode::UNPROCESSABLE_ENTITY;
-            Problem::new(status, "application-error", title, detail.unwrap_or(text)).code(code)
+            Problem::new(status, "application-error", title, detail.as_ref().unwrap_or(&text))
+                .module_error(code, &text)
         }
         Outcome::Trapped { code } => {
             let trap = Trap::from_code(code).map_or("unknown", Trap::slug);
@@ -263,7 +263,7 @@ impl IdempotencyKey {
     /// the command.
     fn read(headers: &HeaderMap, driver: &Driver) -> Result<Self, Problem> {
         let Some(header) = headers.get(KEY_HEADER) else {
-            let text = format!("{MADE_KEY_PREFIX}{}", hex(&driver.random::<16>()));
+            let text = format!("{MADE_KEY_PREFIX}{}", hex::encode(driver.random::<16>()));
             return Self::parse(&text);
         };
         Self::parse(header.to_str().unwrap_or_default())
@@ -296,5 +296,8 @@ pub(crate) fn read_session(headers: &HeaderMap) -> Result<Option<SessionClaim>, 
 
 pub(crate) fn parse_claim(session: &str, secret: &str) -> Option<SessionClaim> {
     let session: SessionId = session.parse().ok()?;
-    Some(SessionClaim { session, secret: SessionSecret(unhex(secret)?.try_into().ok()?) })
+    Some(SessionClaim {
+        session,
+        secret: SessionSecret(hex::decode(secret).ok()?.try_into().ok()?),
+    })
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_client::curve::SecretKey;
 use quorate_client::{CurveTransport, NodeConnection, PlainTransport, Transport, TransportError};
-use quorate_gateway::query_runner::Queries;
+use quorate_gateway::converter::Converter;
+use quorate_gateway::module_queries::Queries;
 use quorate_protocol::v2::ClientMessage;
 use quorate_raft::Consensus;
 use quorate_raft::machine::ApplyStatus;
@@ -25,7 +26,8 @@ pub type ClusterKey = Arc<dyn Fn() -> Option<SecretKey> + Send + Sync>;
 pub struct Cluster {
     pub driver: Driver,
     pub consensus: Consensus,
-    /// Converts between JSON and payloads, and answers stale queries.
+    pub converter: Converter,
+    /// Answers stale queries.
     pub queries: Queries,
     pub state: StateStore,
     pub apply_status: Arc<ApplyStatus>,

@@ -1,9 +1,10 @@
 //! Sends commands and queries to the leader. They need no session, so many share a connection.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_client::{NodeConnection, Transport as _};
 use quorate_core::module::ModuleHash;
 use quorate_engine::PayloadKind;
@@ -233,7 +234,7 @@ impl LeaderClient {
     }
 
     fn connections(&self) -> MutexGuard<'_, BTreeMap<(String, String), Arc<Connection>>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+        self.connections.lock()
     }
 }
 
@@ -272,19 +273,19 @@ impl Connection {
             while let Some(frame) = incoming.recv().await {
                 if let Ok(ServerMessage::QueryResponse { correlation, applied_index, outcome }) =
                     ServerMessage::decode(&frame)
-                    && let Some(reply) = lock(&answered).requests.remove(&correlation)
+                    && let Some(reply) = answered.lock().requests.remove(&correlation)
                 {
                     // The client may have gone away.
                     let _ = reply.send(LeaderAnswer { index: applied_index.get(), outcome });
                 }
             }
-            lock(&answered).end();
+            answered.lock().end();
         });
         Arc::new(Self { outgoing, waiting })
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        lock(&self.waiting)
+        self.waiting.lock()
     }
 
     async fn ask(&self, message: Message) -> Result<LeaderAnswer, FailedAttempt> {
@@ -304,8 +305,4 @@ impl Connection {
         self.outgoing.send(frame).await.map_err(|_| lost())?;
         answer.await.map_err(|_| lost())
     }
-}
-
-fn lock(waiting: &Mutex<Waiting>) -> MutexGuard<'_, Waiting> {
-    waiting.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -10,7 +10,6 @@
 mod api;
 mod calls;
 mod cluster;
-pub mod hex;
 mod leader_client;
 mod limits;
 pub mod pages;

@@ -9,7 +9,7 @@ use quorate_core::module::ModuleHash;
 use quorate_core::state::StateView;
 use quorate_core::{query, stored_modules};
 use quorate_engine::PayloadKind;
-use quorate_gateway::query_runner::ConversionError;
+use quorate_gateway::converter::ConversionError;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use serde_json::value::RawValue;
 
@@ -108,20 +108,14 @@ impl Cluster {
         request: &RequestJson,
     ) -> Result<(ModuleHash, Vec<u8>), EncodeError> {
         let view: Arc<dyn StateView> = self.view_with_newest_module().await;
-        let queries = self.queries.clone();
-        let RequestJson { kind, json, other_json, .. } = request.clone();
-        let converted = self.driver.blocking(move || {
-            let module = query::active_module(&*view)?.ok_or(ConversionError::NoModule)?;
-            let mut payload = queries.from_json(&view, kind, &json);
-            if let (Err(ConversionError::Refused(_)), Some(json)) = (&payload, other_json) {
-                match queries.from_json(&view, kind, &json) {
-                    Err(ConversionError::Refused(_)) => {}
-                    other => payload = other,
-                }
+        let mut converted = self.converter.to_payload(&view, request.kind, &request.json).await;
+        if let (Err(ConversionError::Refused(_)), Some(json)) = (&converted, &request.other_json) {
+            match self.converter.to_payload(&view, request.kind, json).await {
+                Err(ConversionError::Refused(_)) => {}
+                other => converted = other,
             }
-            Ok((module.hash, payload?))
-        });
-        let converted = converted.await.map_err(|error| match error {
+        }
+        let converted = converted.map_err(|error| match error {
             ConversionError::Refused(reason) => EncodeError::Refused(request.refused(&reason)),
             ConversionError::NotOffered => {
                 let title = "the module has no JSON";
@@ -151,9 +145,7 @@ impl Cluster {
             None => self.view_with_newest_module().await,
         };
         loop {
-            let (queries, view, payload) = (self.queries.clone(), view.clone(), payload.clone());
-            let convert = move || queries.to_json(&view, kind, &payload, index);
-            match self.driver.blocking(convert).await {
+            match self.converter.to_json(&view, kind, &payload, index).await {
                 Err(ConversionError::Busy) => self.driver.sleep(BUSY_PAUSE).await,
                 result => return result,
             }
@@ -241,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    #[allow(dead_code, clippy::unwrap_used, reason = "only the errors of the types matter")]
+    #[allow(dead_code, reason = "only the errors of the types matter")]
     fn error_names_the_field() {
         #[derive(Debug, serde::Deserialize)]
         struct Item {

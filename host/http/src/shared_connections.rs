@@ -6,12 +6,13 @@
 //! sessions are opened at a time.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, SelectAll};
 use futures::{FutureExt as _, StreamExt as _};
+use parking_lot::Mutex;
 use quorate_client::{NodeConnection, Transport, TransportError};
 use quorate_gateway::channels::{self, CHANNELS_MAX, ChannelFrame};
 use quorate_runtime::drive::{Driver, Instant};
@@ -122,7 +123,7 @@ impl Pool {
 
     /// Gives a channel to a carrier that has room, or to a new one.
     fn add(self: &Arc<Self>, endpoint: String, channel: Channel) {
-        let mut carriers = lock(&self.carriers);
+        let mut carriers = self.carriers.lock();
         carriers.retain(|carrier| !carrier.channels.is_closed());
         let add_to = |carrier: &CarrierHandle| {
             if let Ok(place) = Arc::clone(&carrier.places).try_acquire_owned() {
@@ -296,14 +297,8 @@ fn frames_of(
     data.chain(close.into_stream()).boxed()
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     /// A node that answers the offer with `answer`, and sends all other frames back, except `Open`.

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -15,6 +15,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
 use futures::Stream;
+use parking_lot::Mutex;
 use quorate_client::{
     CallError, CallRejection, Client, ClientBuilder, ConnectError, NotAppliedReason, ServerRequest,
     ServerRequests, SessionEndReason,
@@ -31,7 +32,6 @@ use crate::calls::{
     unavailable,
 };
 use crate::cluster::Cluster;
-use crate::hex::hex;
 use crate::leader_client::BEHIND;
 use crate::limits::{ApiLimits, Counted};
 use crate::payloads::{EncodeError, RequestJson};
@@ -107,14 +107,14 @@ impl AcknowledgedStreams {
     /// Returns the acknowledgements for a session.
     fn register(&self, session: SessionId, secret: SessionSecret) -> watch::Receiver<RequestId> {
         let (up_to, receiver) = watch::channel(RequestId(0));
-        let mut streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut streams = self.0.lock();
         streams.insert(session, AcknowledgedStream { secret, up_to });
         receiver
     }
 
     /// Forgets a session, unless a newer stream serves it.
     fn remove_if_ended(&self, session: SessionId) {
-        let mut streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut streams = self.0.lock();
         if streams.get(&session).is_some_and(|stream| stream.up_to.is_closed()) {
             streams.remove(&session);
         }
@@ -122,7 +122,7 @@ impl AcknowledgedStreams {
 
     /// Returns false if this node does not serve the stream.
     fn acknowledge(&self, EventId { claim, request }: EventId) -> bool {
-        let streams = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let streams = self.0.lock();
         let stream = streams.get(&claim.session).filter(|stream| stream.secret == claim.secret);
         let Some(stream) = stream.filter(|stream| !stream.up_to.is_closed()) else { return false };
         stream.up_to.send_if_modified(|up_to| {
@@ -216,7 +216,7 @@ pub(crate) async fn open(
     }
     let acknowledgements =
         is_acknowledged_by_client.then(|| streams.acknowledged.register(id, secret));
-    let secret = hex(&secret.0);
+    let secret = hex::encode(secret.0);
     let events = EventStream {
         api: Arc::clone(&api),
         client,

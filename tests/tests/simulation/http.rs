@@ -53,6 +53,7 @@ impl NodeApi {
         let cluster = Cluster {
             driver: driver.clone(),
             consensus: group.consensus().clone(),
+            converter: group.converter().clone(),
             queries: group.queries().clone(),
             state: group.state().clone(),
             apply_status: Arc::clone(group.apply_status()),

@@ -1,15 +1,15 @@
-//! Runs queries and payload conversions: calls of the active module that only read the state.
+//! Runs queries in the active module.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_core::context::{Access, CallContext};
 use quorate_core::module::{ModuleHash, ModuleReturn, Modules, Trap};
 use quorate_core::query::{self, QueryTarget};
 use quorate_core::state::{Fault, StateView};
-use quorate_core::stored_modules;
-use quorate_engine::{Engine, PayloadKind, QueryError};
+use quorate_engine::{Engine, QueryError};
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::Outcome;
 
@@ -17,8 +17,8 @@ use quorate_raft::NodeFailure;
 
 /// The node advances the epoch of the query engine at this interval.
 pub const EPOCH_TICK: Duration = Duration::from_millis(100);
-/// A query that runs for this many epochs (2 s) is ended.
-const DEADLINE_TICKS: u64 = 20;
+/// A query or conversion that runs for this many epochs (2 s) is ended.
+pub(crate) const DEADLINE_TICKS: u64 = 20;
 /// Pause that a client is asked for when too many queries run.
 const RETRY_AFTER_MS: u32 = 50;
 /// Recent queries that are kept for dry runs, and the longest of them.
@@ -33,27 +33,6 @@ pub struct Queries {
     recent: Arc<Mutex<VecDeque<Vec<u8>>>>,
 }
 
-/// Errors of converting a payload to JSON or back.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ConversionError {
-    #[error("no module is active yet")]
-    NoModule,
-    #[error("the node has not applied entry {0} yet")]
-    Behind(u64),
-    #[error("the module that was active at entry {0} is no longer stored")]
-    Forgotten(u64),
-    /// The module does not export the conversion functions.
-    #[error("the module cannot convert its payloads to JSON")]
-    NotOffered,
-    /// The module returned an error.
-    #[error("the module does not accept this: {0}")]
-    Refused(String),
-    #[error("the node is too busy")]
-    Busy,
-    #[error(transparent)]
-    Fault(#[from] Fault),
-}
-
 impl Queries {
     /// Runs queries in `engine`. A fault goes to `failure` and stops the node.
     pub fn new(engine: Arc<Engine>, failure: Arc<NodeFailure>) -> Self {
@@ -62,12 +41,12 @@ impl Queries {
 
     /// Returns the payloads of recent queries, without duplicates.
     pub fn recent(&self) -> Vec<Vec<u8>> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.recent.lock().iter().cloned().collect()
     }
 
     fn remember(&self, payload: &[u8]) {
         // A query must not wait for this lock.
-        let Ok(mut recent) = self.recent.try_lock() else { return };
+        let Some(mut recent) = self.recent.try_lock() else { return };
         if payload.len() <= RECENT_BYTES_MAX && !recent.iter().any(|known| known == payload) {
             if recent.len() == RECENT_MAX {
                 recent.pop_front();
@@ -116,83 +95,6 @@ impl Queries {
         })?;
         let view = query::visible_state(Arc::clone(view));
         Ok(QueryInstance { view: view.map_err(|fault| self.failed(fault))?, target, queries })
-    }
-
-    /// Converts JSON to a payload. The active module does the work. Blocks.
-    pub fn from_json(
-        &self,
-        view: &Arc<dyn StateView>,
-        kind: PayloadKind,
-        json: &str,
-    ) -> Result<Vec<u8>, ConversionError> {
-        let module = active(&**view)?;
-        self.convert(view, module, |limits| {
-            self.engine.payload_from_json(module, limits, kind, json, DEADLINE_TICKS)
-        })
-    }
-
-    /// Converts a payload to JSON. The module that was active at entry `index` does the work, or
-    /// the active one if `index` is `None`. Blocks.
-    pub fn to_json(
-        &self,
-        view: &Arc<dyn StateView>,
-        kind: PayloadKind,
-        payload: &[u8],
-        index: Option<u64>,
-    ) -> Result<String, ConversionError> {
-        let module = match index {
-            Some(index) => module_at(&**view, index)?,
-            None => active(&**view)?,
-        };
-        let json = self.convert(view, module, |limits| {
-            self.engine.payload_to_json(module, limits, kind, payload, DEADLINE_TICKS)
-        })?;
-        String::from_utf8(json)
-            .map_err(|_| ConversionError::Refused("it did not return UTF-8".to_owned()))
-    }
-
-    fn convert(
-        &self,
-        view: &Arc<dyn StateView>,
-        module: ModuleHash,
-        call: impl FnOnce(
-            &quorate_core::module::ModuleLimits,
-        ) -> Result<quorate_core::module::CallResult, QueryError>,
-    ) -> Result<Vec<u8>, ConversionError> {
-        self.load(view, module)?;
-        let limits = query::limits(&**view)?;
-        let ran = call(&limits.module).map_err(|error| match error {
-            QueryError::Fault(fault) => ConversionError::Fault(fault),
-            _ => ConversionError::Busy,
-        })?;
-        match ran.outcome {
-            Ok(ModuleReturn::Success(converted)) => Ok(converted),
-            Ok(ModuleReturn::ApplicationError { payload, .. }) => {
-                Err(ConversionError::Refused(String::from_utf8_lossy(&payload).into_owned()))
-            }
-            Err(Trap::NoSuchExport) => Err(ConversionError::NotOffered),
-            Ok(ModuleReturn::NextStep(_)) => {
-                Err(ConversionError::Refused(Trap::BadOutcome.slug().to_owned()))
-            }
-            Err(trap) => Err(ConversionError::Refused(trap.slug().to_owned())),
-        }
-    }
-}
-
-fn active(view: &dyn StateView) -> Result<ModuleHash, ConversionError> {
-    let active = query::active_module(view)?;
-    active.map(|active| active.hash).ok_or(ConversionError::NoModule)
-}
-
-/// Returns the module that was active at an entry, if its code is still stored.
-fn module_at(view: &dyn StateView, index: u64) -> Result<ModuleHash, ConversionError> {
-    let forgotten = ConversionError::Forgotten(index);
-    let activations = stored_modules::activations(view)?;
-    let module =
-        stored_modules::active_module_at(&activations, index).ok_or_else(|| forgotten.clone())?;
-    match stored_modules::module(view, module)? {
-        Some(record) if record.present == record.total => Ok(module),
-        _ => Err(forgotten),
     }
 }
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_core::state::StateView;
 use quorate_protocol::SessionId;
 use quorate_runtime::drive::Instant;
 use quorate_runtime::metrics::{RequestKind, Slug, observe};
-use quorate_storage::BoxFuture;
 
 use super::GatewayDeps;
 use super::client_socket::ConnectionId;

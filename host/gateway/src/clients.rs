@@ -1,23 +1,81 @@
-//! Messages to clients. Everything that the gateway sends to a client goes through this file.
+//! The connected clients. Everything that the gateway sends to a client goes through this file.
 
+use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::{
     Member, Outcome, RejectReason, Revision, ServerMessage, SessionCloseReason,
 };
-use quorate_protocol::{LogIndex, NodeId, Nonce, SessionId, Version};
+use quorate_protocol::{LogIndex, NodeId, Nonce, Version};
+use quorate_raft::Leadership;
 use quorate_runtime::metrics::{Reason, RequestOutcome, Slug};
 
-use super::client_socket::ConnectionId;
-use super::connections::CommandId;
+use super::GatewayDeps;
+use super::client_socket::{Caller, ConnectionId};
+use super::connections::{CommandId, Connections, SessionBinding};
 use super::topology::Topology;
 use super::wire::{self, Correlation};
-use super::{Gateway, GatewayDeps, Role};
 
 /// Outcome of a command or query that this node has no room for.
 pub(super) const OVERLOADED: Outcome = Outcome::Overloaded { retry_after_ms: 100 };
 /// Outcome of a command that the disks have no room for.
 pub(super) const DISK_FULL: Outcome = Outcome::DiskFull { retry_after_ms: 100 };
+/// Outcome of a command or query with too many bytes.
+pub(super) const TOO_LARGE: Outcome = Outcome::TooLarge { bytes_max: COMMAND_BYTES_MAX as u32 };
 
-impl Gateway {
+/// The part of the gateway that works in every role.
+#[derive(Debug)]
+pub(super) struct Clients {
+    pub(super) deps: GatewayDeps,
+    pub(super) connections: Connections,
+    /// The leader, as clients are told.
+    pub(super) leadership: Leadership,
+}
+
+impl Clients {
+    /// Returns the name of the client that uses a connection, if it has one.
+    pub(super) fn client_name(&self, id: ConnectionId) -> Option<String> {
+        let connection = self.connections.get(id)?;
+        match &connection.caller {
+            Some(caller) if caller.is_node() => connection.acts_for.clone(),
+            caller => caller.as_ref().map(|caller| caller.name.clone()),
+        }
+    }
+
+    pub(super) fn has_right(&self, id: ConnectionId, right: fn(&Caller) -> bool) -> bool {
+        let connection = self.connections.get(id);
+        connection.is_some_and(|connection| connection.caller.as_ref().is_none_or(right))
+    }
+
+    /// Ends the request for a session that came with `nonce`. Returns the nonce for the answer, which
+    /// is that of the newest repetition.
+    pub(super) fn opening_ended(&mut self, id: ConnectionId, nonce: Nonce) -> Nonce {
+        let connection = self.connections.get_mut(id);
+        connection.and_then(|connection| connection.opening.take()).unwrap_or(nonce)
+    }
+
+    /// A request to close a session was refused or lost, so the client may repeat it.
+    pub(super) fn closing_ended(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get_mut(id) {
+            connection.is_closing = false;
+        }
+    }
+
+    pub(super) fn topology(&self) -> Topology {
+        Topology::new(&self.deps.consensus, self.leadership.leader)
+    }
+
+    pub(super) fn leader(&self) -> Option<Member> {
+        self.topology().into_leader()
+    }
+
+    /// Returns the leader, unless this node itself leads.
+    pub(super) fn other_leader(&self) -> Option<Member> {
+        if self.leadership.is_leader { None } else { self.leader() }
+    }
+
+    pub(super) fn not_leader(&self) -> Outcome {
+        Outcome::NotLeader { leader: self.other_leader() }
+    }
+
     /// Sends a message in the protocol version of its client.
     pub(super) fn send(&self, id: ConnectionId, message: ServerMessage) {
         let version = self.connections.get(id).and_then(|connection| connection.version);
@@ -99,49 +157,39 @@ impl Gateway {
         self.send(id, ServerMessage::TopologyChanged { leader, members });
     }
 
-    /// Sends requests of the module from the outbox of a session, as many as its client may have in
-    /// flight.
-    pub(super) fn send_requests(&mut self, session: SessionId) {
-        let Role::Leader(leader) = &mut self.role else {
-            return;
-        };
-        let Some(connection) = leader.sessions.ready_for_requests(session) else {
-            return;
-        };
-        let now = self.deps.driver.now();
-        let requests = leader.sessions.next_requests(session, &*self.deps.state.view(), now);
-        let requests = match requests {
-            Ok(requests) => requests,
-            Err(fault) => return self.deps.consensus.fail(fault),
-        };
-        for request in requests {
-            self.deps.metrics.server_requests_dispatched.inc();
-            let message = ServerMessage::ServerRequest {
-                request: request.id,
-                created_at: request.created_ms(),
-                payload: request.payload.to_vec(),
-            };
-            self.send(connection, message);
+    /// Answers a request for the topology, with which the client may also announce its revision.
+    pub(super) fn answer_topology(&mut self, id: ConnectionId, mut nonce: Nonce) {
+        if let Some(revision) = Revision::of_client(nonce)
+            && let Some(connection) = self.connections.get_mut(id)
+        {
+            connection.revision = revision;
+            nonce = Revision::NEWEST.answer();
         }
+        let Topology { leader, members } = self.topology();
+        self.send(id, ServerMessage::Topology { nonce, leader, members });
     }
 
     /// Tells a client that this connection no longer serves its session, and closes the connection.
-    pub(super) fn close_session(
+    /// A leader calls [`Leader::close_session`](crate::leader::Leader::close_session) instead.
+    pub(super) fn close(
         &mut self,
         id: ConnectionId,
         reason: SessionCloseReason,
         leader: Option<Member>,
-    ) {
+    ) -> Option<SessionBinding> {
         self.send(id, ServerMessage::SessionClosed { reason, leader });
         self.deps.client_socket.close(id);
-        let Some(connection) = self.connections.get_mut(id) else {
-            return;
-        };
+        let connection = self.connections.get_mut(id)?;
         connection.opening = None;
-        if let Some(binding) = connection.binding.take()
-            && let Role::Leader(state) = &mut self.role
-        {
-            state.sessions.unbind(binding.session, id);
+        connection.binding.take()
+    }
+
+    /// Closes the connections of all clients that have a session or wait for one.
+    pub(super) fn redirect_all(&mut self, leader: Option<Member>) {
+        let connections = self.connections.iter();
+        let clients = connections.filter(|(_, it)| it.binding.is_some() || it.opening.is_some());
+        for id in clients.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.close(id, SessionCloseReason::NotLeaderAnymore, leader.clone());
         }
     }
 }

@@ -1,0 +1,92 @@
+//! The tick: idle connections, timeouts of sessions, timers of the module, and repeated requests.
+
+use std::time::Duration;
+
+use quorate_core::entry::Operation;
+use quorate_core::query::DueTimer;
+use quorate_runtime::drive::Instant;
+
+use super::Gateway;
+use super::batcher::{INTERNAL_MAX, Requester};
+use super::leader::Leader;
+use super::reads::PendingRead;
+
+/// Interval at which the gateway looks for deadlines and timers.
+pub(super) const TICK: Duration = Duration::from_millis(100);
+
+impl Gateway {
+    pub(super) fn tick(&mut self) {
+        let now = self.deps.driver.now();
+        let late = now.saturating_duration_since(self.next_tick);
+        self.next_tick = now + TICK;
+        for id in self.clients.connections.idle(now) {
+            tracing::debug!(%id, "closed an idle connection without a session");
+            self.deps.client_socket.close(id);
+        }
+        self.announce_topology();
+        self.lacks_space =
+            self.deps.reserve.is_low() || self.deps.consensus.lacks_quorum_with_room();
+        if let Some(mut leader) = self.leader() {
+            leader.tick(now, late);
+        }
+    }
+}
+
+impl Leader<'_> {
+    fn tick(&mut self, now: Instant, late: Duration) {
+        // Time counts against sessions only while this node could hear their clients. Without a
+        // quorum it takes no keep-alives.
+        if !self.hears_quorum() {
+            self.state.sessions.postpone(TICK + late);
+        } else if late > TICK {
+            self.state.sessions.postpone(late);
+        }
+        self.state.clock.adjust(now, self.deps.quorum_clocks_us());
+        if self.batcher.has_internal_room()
+            && !self.state.is_confirming_expiry
+            && self.state.sessions.has_overdue(now)
+        {
+            self.state.is_confirming_expiry = true;
+            self.reads.push(PendingRead::Expiry);
+        }
+        self.fire_timers();
+        self.expire_keys(now);
+        self.resend_requests();
+    }
+
+    /// Proposes the expiry of overdue sessions, after a quorum has confirmed that this node leads.
+    pub(super) fn expire_sessions(&mut self) {
+        self.state.is_confirming_expiry = false;
+        for (session, generation) in
+            self.state.sessions.start_expiry(self.deps.driver.now(), INTERNAL_MAX)
+        {
+            let operation = Operation::ExpireSession { session, generation };
+            self.batcher.push_internal(operation, Requester::Expiry { session });
+        }
+    }
+
+    pub(super) fn fire_timers(&mut self) {
+        let now_us = self.state.clock.now_us(self.deps.driver.now());
+        if !self.batcher.has_internal_room() || !self.state.timers.are_due(now_us) {
+            return;
+        }
+        let view = self.deps.state.view();
+        let timers = match self.state.timers.start_firing(&*view, now_us, INTERNAL_MAX) {
+            Ok(timers) => timers,
+            Err(fault) => return self.deps.consensus.fail(fault),
+        };
+        for DueTimer { due_us, name } in timers {
+            let requester = Requester::Timer { due_us, name: name.clone() };
+            self.batcher.push_internal(Operation::FireTimer { name, due_us }, requester);
+        }
+    }
+
+    /// Sends requests again that clients have not acknowledged.
+    fn resend_requests(&mut self) {
+        let interval = self.deps.options.request_retry_interval;
+        let now = self.deps.driver.now();
+        for session in self.state.sessions.restart_requests(now, interval) {
+            self.send_requests(session);
+        }
+    }
+}

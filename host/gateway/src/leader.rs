@@ -1,0 +1,65 @@
+//! The gateway while this node leads. [`Gateway::leader`](crate::Gateway::leader) checks the role once for
+//! each event, and the methods of [`Leader`] rely on it.
+
+use quorate_protocol::SessionId;
+use quorate_protocol::v2::{Member, ServerMessage, SessionCloseReason};
+
+use super::GatewayDeps;
+use super::batcher::Batcher;
+use super::client_socket::ConnectionId;
+use super::clients::Clients;
+use super::leader_state::LeaderState;
+use super::reads::Reads;
+
+/// Borrows the parts of the gateway that a leader needs.
+pub(super) struct Leader<'a> {
+    pub(super) deps: &'a GatewayDeps,
+    pub(super) state: &'a mut LeaderState,
+    pub(super) clients: &'a mut Clients,
+    pub(super) batcher: &'a mut Batcher,
+    pub(super) reads: &'a mut Reads,
+    /// The disk of this node, or the disks of a majority, are nearly full: the data must not grow.
+    pub(super) lacks_space: bool,
+}
+
+impl Leader<'_> {
+    /// Returns false if this leader may have been replaced without knowing it.
+    pub(super) fn hears_quorum(&self) -> bool {
+        self.deps.consensus.is_quorum_fresh(self.deps.options.quorum_age_max)
+    }
+
+    /// Sends requests of the module from the outbox of a session, as many as its client may have in
+    /// flight.
+    pub(super) fn send_requests(&mut self, session: SessionId) {
+        let Some(connection) = self.state.sessions.ready_for_requests(session) else {
+            return;
+        };
+        let now = self.deps.driver.now();
+        let requests = self.state.sessions.next_requests(session, &*self.deps.state.view(), now);
+        let requests = match requests {
+            Ok(requests) => requests,
+            Err(fault) => return self.deps.consensus.fail(fault),
+        };
+        for request in requests {
+            self.deps.metrics.server_requests_dispatched.inc();
+            let message = ServerMessage::ServerRequest {
+                request: request.id,
+                created_at: request.created_ms(),
+                payload: request.payload.to_vec(),
+            };
+            self.clients.send(connection, message);
+        }
+    }
+
+    /// Closes a connection. Its session goes on without one.
+    pub(super) fn close_session(
+        &mut self,
+        id: ConnectionId,
+        reason: SessionCloseReason,
+        leader: Option<Member>,
+    ) {
+        if let Some(binding) = self.clients.close(id, reason, leader) {
+            self.state.sessions.unbind(binding.session, id);
+        }
+    }
+}

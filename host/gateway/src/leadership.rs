@@ -1,0 +1,96 @@
+//! Changes of the gateway's role: follower, taking over, and leader.
+
+use quorate_protocol::Version;
+use quorate_raft::{Leadership, ProposeError};
+
+use super::leader_state::LeaderState;
+use super::takeover::{Takeover, TakeoverError, take_over};
+use super::{Gateway, Role};
+
+impl Gateway {
+    pub(super) fn leadership_changed(&mut self) {
+        let mut leadership = self.deps.consensus.leadership();
+        if self.deps.apply_status.consistency_checks().forbids_serving() {
+            leadership.is_leader = false;
+            leadership.leader = None;
+        }
+        let is_lost = !leadership.is_leader || leadership.term != self.clients.leadership.term;
+        if leadership.leader.is_some() && leadership.leader != self.last_leader {
+            self.last_leader = leadership.leader;
+            self.deps.metrics.leader_changes_seen.inc();
+        }
+        self.clients.leadership = leadership;
+        if is_lost && !matches!(self.role, Role::Follower) {
+            self.step_down();
+        }
+        self.announce_topology();
+        if self.clients.leadership.is_leader && matches!(self.role, Role::Follower) {
+            self.role = Role::TakingOver;
+            if self.takeover.is_empty() {
+                self.start_takeover();
+            }
+        }
+    }
+
+    fn start_takeover(&mut self) {
+        let takeover = take_over(self.deps.clone(), self.clients.leadership.term);
+        self.takeover.push(Box::pin(takeover));
+    }
+
+    pub(super) fn takeover_completed(&mut self, takeover: Takeover) {
+        if !matches!(self.role, Role::TakingOver) {
+            return;
+        }
+        if takeover.term != self.clients.leadership.term {
+            return self.start_takeover();
+        }
+        let loaded = match takeover.result {
+            Ok(loaded) => loaded,
+            Err(TakeoverError::NotConfirmed) => return self.start_takeover(),
+            // Another attempt would fail, too, and put the whole module into the log again. A
+            // leader with another configuration may succeed.
+            Err(TakeoverError::Genesis) => return,
+            Err(TakeoverError::Fault(fault)) => return self.deps.consensus.fail(fault),
+        };
+        let now = self.deps.driver.now();
+        let mut leader = LeaderState::new(takeover.term, loaded, now);
+        // Adjust the clock before the first query. Otherwise queries could see time go back.
+        leader.clock.adjust(now, self.deps.quorum_clocks_us());
+        tracing::info!(
+            term = leader.term,
+            sessions = leader.sessions.len(),
+            "serves as the leader"
+        );
+        self.role = Role::Leader(Box::new(leader));
+        self.is_serving.send_replace(true);
+    }
+
+    /// Answers everything that waits, and redirects all clients.
+    fn step_down(&mut self) {
+        let Leadership { term, leader, .. } = self.clients.leadership;
+        tracing::info!(term, leader, "no longer serves as the leader");
+        self.role = Role::Follower;
+        self.is_serving.send_replace(false);
+        for requester in self.batcher.clear() {
+            self.clients.refuse(requester, &ProposeError::NotLeader);
+        }
+        for read in self.reads.clear() {
+            self.clients.refuse_read(read);
+        }
+        self.clients.redirect_all(self.clients.leader());
+    }
+
+    /// Tells all clients the topology, if it has changed. Version 1 has no message for it.
+    pub(super) fn announce_topology(&mut self) {
+        let topology = self.clients.topology();
+        if topology == self.announced {
+            return;
+        }
+        self.announced = topology;
+        for (id, connection) in self.clients.connections.iter() {
+            if connection.version == Some(Version::V2) {
+                self.clients.send_topology(id);
+            }
+        }
+    }
+}

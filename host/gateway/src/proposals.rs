@@ -1,0 +1,57 @@
+//! Turns batches of operations into log entries, and submits them to Raft.
+
+use quorate_core::entry::Entry;
+use quorate_raft::Proposal;
+use quorate_runtime::metrics::Stage;
+
+use super::batcher::{Batch, Requester};
+use super::entry_results::CompletedEntry;
+use super::{Gateway, Role};
+
+impl Gateway {
+    /// Proposes queued operations, unless enough entries are in flight or the memtable is full.
+    pub(super) async fn propose(&mut self) {
+        while let Role::Leader(leader) = &self.role
+            && !self.deps.state.is_at_capacity()
+            && let Some(batch) = self.batcher.next_entry(self.lacks_space)
+        {
+            self.deps.metrics.proposals_pending.inc();
+            let term = leader.term;
+            let time_us = leader.clock.now_us(self.deps.driver.now());
+            let Batch { operations, requesters, .. } = batch;
+            let entry = Entry { time_us, seed: self.deps.driver.random(), operations };
+            let proposal = self.encode(&entry, &requesters);
+            let submitted_at = self.deps.driver.now();
+            match self.deps.consensus.submit(proposal).await {
+                Ok(applied) => self.entries.push_back(Box::pin(async move {
+                    CompletedEntry { term, submitted_at, requesters, result: applied.await }
+                })),
+                Err(error) => {
+                    let result = Err(error);
+                    return self.entry_completed(CompletedEntry {
+                        term,
+                        submitted_at,
+                        requesters,
+                        result,
+                    });
+                }
+            }
+        }
+    }
+
+    fn encode(&self, entry: &Entry, requesters: &[Requester]) -> Proposal {
+        let metrics = &self.deps.metrics;
+        let began = self.deps.driver.now();
+        let arrivals = requesters.iter().filter_map(|requester| match requester {
+            Requester::Command { arrived_at, .. } => Some(*arrived_at),
+            _ => None,
+        });
+        if let Some(first) = arrivals.min() {
+            metrics.stage(Stage::BatchWait, began.saturating_duration_since(first));
+        }
+        let proposal = Proposal::new(entry);
+        let took = self.deps.driver.now().saturating_duration_since(began);
+        metrics.stage(Stage::Encode, took);
+        proposal
+    }
+}

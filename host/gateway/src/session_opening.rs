@@ -1,0 +1,255 @@
+//! Requests to create or continue a session.
+
+use quorate_core::entry::{NewSession, Operation, RequestNumbering};
+use quorate_core::query;
+use quorate_core::records::{CLIENT_CAPABILITY, RESERVED_CAPABILITIES};
+use quorate_core::state::{Fault, StateView};
+use quorate_protocol::v2::{ReceivedRequest, RejectReason};
+use quorate_protocol::{Capabilities, CreationKey, Nonce, SessionId, SessionSecret, Version};
+
+use super::batcher::{QueuedOperation, Requester};
+use super::client_socket::ConnectionId;
+use super::clients::Clients;
+use super::leader::Leader;
+use super::reads::{PendingRead, Reads};
+use super::{Gateway, Role};
+
+#[derive(Debug)]
+pub(super) enum Opening {
+    Create(Creation),
+    Continue(Continuation),
+}
+
+#[derive(Debug)]
+pub(super) struct Creation {
+    pub(super) key: CreationKey,
+    pub(super) timeout_ms: u32,
+    pub(super) capabilities: Capabilities,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Continuation {
+    pub(super) session: SessionId,
+    pub(super) secret: SessionSecret,
+    /// The last request of the module that the client has received.
+    pub(super) received: Option<ReceivedRequest>,
+}
+
+impl Gateway {
+    pub(super) fn open_session(&mut self, id: ConnectionId, nonce: Nonce, opening: Opening) {
+        let Some(connection) = self.clients.connections.get_mut(id) else {
+            return;
+        };
+        if let Some(newest) = &mut connection.opening {
+            // The answer to the earlier request has the nonce of this one. zio-raft's clients ignore
+            // answers with an older nonce.
+            *newest = nonce;
+            return;
+        }
+        if let Opening::Create(Creation { capabilities, .. }) = &opening
+            && let Err(problem) = check_capabilities(capabilities)
+        {
+            return self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
+        }
+        if matches!(self.role, Role::TakingOver) {
+            // The client gets its session as soon as this node serves.
+            return open_after_read_index(&mut self.clients, &mut self.reads, id, nonce, opening);
+        }
+        match self.leader().filter(Leader::hears_quorum) {
+            Some(mut leader) => leader.open_session(id, nonce, opening),
+            None => self.clients.redirect_client(id, nonce),
+        }
+    }
+}
+
+fn open_after_read_index(
+    clients: &mut Clients,
+    reads: &mut Reads,
+    id: ConnectionId,
+    nonce: Nonce,
+    opening: Opening,
+) {
+    if let Some(connection) = clients.connections.get_mut(id) {
+        connection.opening = Some(nonce);
+        reads.push(PendingRead::OpenSession { connection: id, nonce, opening });
+    }
+}
+
+impl Leader<'_> {
+    fn open_session(&mut self, id: ConnectionId, nonce: Nonce, opening: Opening) {
+        match opening {
+            Opening::Create(creation) => self.create_session(id, nonce, creation),
+            Opening::Continue(claim) if self.check_claim(id, claim).is_ok() => {
+                self.continue_session(id, nonce, claim.session);
+            }
+            _ if self.state.unknown_sessions.admit(self.deps.driver.now()).is_some() => {
+                open_after_read_index(self.clients, self.reads, id, nonce, opening);
+            }
+            _ => self.clients.reject(id, nonce, RejectReason::Overloaded, "busy".to_owned()),
+        }
+    }
+
+    /// Creates or continues a session after a ReadIndex. A session that this node does not know now
+    /// does not exist.
+    pub(super) fn open_confirmed_session(
+        &mut self,
+        id: ConnectionId,
+        nonce: Nonce,
+        opening: Opening,
+    ) {
+        let nonce = self.clients.opening_ended(id, nonce);
+        match opening {
+            Opening::Create(creation) if self.hears_quorum() => {
+                self.create_session(id, nonce, creation);
+            }
+            Opening::Create(_) => self.clients.redirect_client(id, nonce),
+            Opening::Continue(claim) => match self.check_claim(id, claim) {
+                Ok(()) => self.continue_session(id, nonce, claim.session),
+                Err(reason) => {
+                    self.clients.reject(id, nonce, reason, String::new());
+                    self.deps.client_socket.close(id);
+                }
+            },
+        }
+    }
+
+    fn create_session(&mut self, id: ConnectionId, nonce: Nonce, creation: Creation) {
+        let Creation { key, timeout_ms, capabilities: Capabilities(mut capabilities) } = creation;
+        if self.deps.reserve.is_full() {
+            let message = "the disk is full".to_owned();
+            return self.clients.reject(id, nonce, RejectReason::Overloaded, message);
+        }
+        let Some(connection) = self.clients.connections.get(id) else { return };
+        if let Some(caller) = &connection.caller
+            && let Err(problem) = caller.check_session(capabilities.keys().map(String::as_str))
+        {
+            return self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
+        }
+        let version = connection.version;
+        let client = self.clients.client_name(id);
+        let creation_key = hash_of_key(key, client.as_deref());
+        capabilities.extend(client.map(|name| (CLIENT_CAPABILITY.to_owned(), name)));
+        let (sequence, secret) = match version {
+            Some(Version::V1) => (RequestNumbering::Any, SessionSecret::NONE),
+            _ => (RequestNumbering::Consecutive, SessionSecret(self.deps.driver.random())),
+        };
+        let uuid = uuid::Builder::from_random_bytes(self.deps.driver.random()).into_uuid();
+        let operation = Operation::CreateSession(NewSession {
+            session: SessionId(uuid.into_bytes()),
+            creation_key,
+            secret_hash: hash_of_secret(&secret),
+            timeout_ms,
+            numbering: sequence,
+            capabilities,
+        });
+        let requester = Requester::CreateSession { connection: id, nonce, secret };
+        self.push_opening(id, nonce, operation, requester);
+    }
+
+    fn continue_session(&mut self, id: ConnectionId, nonce: Nonce, session: SessionId) {
+        if let Some(caller) = self.clients.connections.get(id).and_then(|it| it.caller.as_ref()) {
+            match caller.check_existing_session(&*self.deps.state.view(), session) {
+                Ok(Ok(())) => {}
+                Ok(Err(problem)) => {
+                    return self.clients.reject(
+                        id,
+                        nonce,
+                        RejectReason::InvalidCapabilities,
+                        problem,
+                    );
+                }
+                Err(fault) => return self.deps.consensus.fail(fault),
+            }
+        }
+        let requester = Requester::ContinueSession { connection: id, nonce, session };
+        self.push_opening(id, nonce, Operation::ContinueSession { session }, requester);
+    }
+
+    fn push_opening(
+        &mut self,
+        id: ConnectionId,
+        nonce: Nonce,
+        operation: Operation,
+        requester: Requester,
+    ) {
+        if let Some(connection) = self.clients.connections.get_mut(id) {
+            connection.opening = Some(nonce);
+            self.batcher.push(id, QueuedOperation { operation, requester });
+        }
+    }
+
+    /// Checks that a client may continue a session.
+    fn check_claim(&self, id: ConnectionId, claim: Continuation) -> Result<(), RejectReason> {
+        let unknown = Err(RejectReason::SessionExpired);
+        if self.state.sessions.get(claim.session).is_none() {
+            return unknown;
+        }
+        let client = self.clients.client_name(id);
+        let view = self.deps.state.view();
+        check_claim(&*view, client.as_deref(), claim).unwrap_or_else(|fault| {
+            self.deps.consensus.fail(fault);
+            unknown
+        })
+    }
+}
+
+/// Checks the capabilities that a client has chosen.
+fn check_capabilities(capabilities: &Capabilities) -> Result<(), String> {
+    if let Some(key) = capabilities.0.keys().find(|key| key.starts_with(RESERVED_CAPABILITIES)) {
+        return Err(format!("{key:?} begins with {RESERVED_CAPABILITIES:?}, which is reserved"));
+    }
+    capabilities.check().map_err(|error| error.to_string())
+}
+
+/// Checks that a session exists and belongs to the client, that the client knows its secret, and that
+/// this cluster has sent the request that the client received last.
+pub(super) fn check_claim(
+    state: &dyn StateView,
+    client: Option<&str>,
+    Continuation { session, secret, received }: Continuation,
+) -> Result<Result<(), RejectReason>, Fault> {
+    let Some((profile, progress)) = query::session(state, session)? else {
+        return Ok(Err(RejectReason::SessionExpired));
+    };
+    let owner = profile.client();
+    if owner.is_some() && owner != client {
+        return Ok(Err(RejectReason::SessionExpired));
+    }
+    // Compare the hashes as secrets: that takes the same time wherever they differ. A session that
+    // was created by a version-1 client has no secret.
+    let expected = SessionSecret(profile.secret_hash);
+    if !expected.is_none() && expected != SessionSecret(hash_of_secret(&secret)) {
+        return Ok(Err(RejectReason::SessionExpired));
+    }
+    // Requests below this one were acknowledged, so this cluster has sent them.
+    let unacknowledged = progress.first_unacknowledged();
+    let Some(received) = received.filter(|received| received.request >= unacknowledged) else {
+        return Ok(Ok(()));
+    };
+    let sent = query::outbox(state, session, received.request, 1, 1)?;
+    let is_known = sent.iter().any(|sent| sent.created_ms() == received.created_at);
+    Ok(if is_known { Ok(()) } else { Err(RejectReason::HistoryLost) })
+}
+
+/// Hashes a secret for the log and the data. No secret becomes zeros.
+fn hash_of_secret(secret: &SessionSecret) -> [u8; 32] {
+    if secret.is_none() {
+        return [0; 32];
+    }
+    *blake3::hash(&secret.0).as_bytes()
+}
+
+/// Hashes a creation key for the log and the data, because a client with the key gets the session.
+/// Two clients with the same key get different hashes. No key becomes zeros.
+fn hash_of_key(key: CreationKey, client: Option<&str>) -> CreationKey {
+    if key.0 == [0; 16] { key } else { CreationKey(key_of_client(key.0, client)) }
+}
+
+/// Hashes a key that a client has chosen, so that another client with the same key gets another hash.
+pub(super) fn key_of_client(key: [u8; 16], client: Option<&str>) -> [u8; 16] {
+    let client = client.unwrap_or_default();
+    let mut hash = [0; 16];
+    let hashed = blake3::hash(&[&key, client.as_bytes()].concat());
+    hash.copy_from_slice(&hashed.as_bytes()[..16]);
+    hash
+}
