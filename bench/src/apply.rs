@@ -1,7 +1,6 @@
 //! Commands that one core can apply per second, without a network and a log.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -13,8 +12,10 @@ use quorate_protocol::{CreationKey, Generation, RequestId, SessionId};
 use quorate_tests::kv;
 
 use crate::closed_loop::{VALUE, key};
+use quorate_raft::machine::stopwatch::Stopwatch;
+use quorate_runtime::drive::Driver;
+
 use crate::machine::{Machine, StateKind, encode_entry, name};
-use crate::meter::Stopwatch;
 
 /// Sessions that send the commands.
 const SESSIONS: u8 = 8;
@@ -150,8 +151,7 @@ impl Bench {
         // The first pass is the warm-up. Only the last one has a meter, which costs time itself.
         self.pass(batch, seconds / 4.0, None).await?;
         let whole = self.pass(batch, seconds, None).await?;
-        let meter = Arc::new(Stopwatch::default());
-        let parts = self.pass(batch, seconds / 2.0, Some(&meter)).await?;
+        let parts = self.pass(batch, seconds / 2.0, Some(&Driver::node()?)).await?;
         let commands = whole.commands as f64;
         let micros = whole.applying.as_secs_f64() * 1e6 / commands;
         let keys = match self.work {
@@ -159,7 +159,7 @@ impl Bench {
             _ => 0,
         };
         let share: Vec<String> =
-            parts.micros(&meter).iter().map(|micros| format!("{micros:.2}")).collect();
+            parts.micros().iter().map(|micros| format!("{micros:.2}")).collect();
         println!(
             "{:<12}{:<7}{:>6}{:>10}{:>11.0}{:>9.2}   {}; {:.0} ms",
             name(self.work),
@@ -174,12 +174,7 @@ impl Bench {
         Ok(())
     }
 
-    async fn pass(
-        &mut self,
-        batch: usize,
-        seconds: f64,
-        meter: Option<&Arc<Stopwatch>>,
-    ) -> Result<Pass> {
+    async fn pass(&mut self, batch: usize, seconds: f64, clock: Option<&Driver>) -> Result<Pass> {
         let mut pass = Pass::default();
         while pass.applying.as_secs_f64() < seconds {
             let ahead = ENTRIES_AHEAD.min(65_536 / batch.max(1)).max(1);
@@ -187,12 +182,18 @@ impl Bench {
                 (0..ahead).map(|_| encode_entry(self.operations(batch))).collect();
             for bytes in &entries {
                 let began = Instant::now();
-                if meter.is_some() {
+                if clock.is_some() {
                     drop(Entry::decode(bytes).context("an entry does not decode")?);
                     pass.decoding += began.elapsed();
                 }
                 let began = Instant::now();
-                let applied = self.machine.apply(bytes, meter)?;
+                let meter = clock.map(Stopwatch::start);
+                let applied = self.machine.apply(bytes, meter.as_ref())?;
+                for (sum, spent) in
+                    pass.stages.iter_mut().zip(meter.iter().flat_map(Stopwatch::spent))
+                {
+                    *sum += spent;
+                }
                 pass.applying += began.elapsed();
                 pass.commands += check(&applied)?;
                 let began = Instant::now();
@@ -284,14 +285,16 @@ struct Pass {
     commands: u64,
     applying: Duration,
     decoding: Duration,
+    /// In the order of [`Stopwatch::spent`].
+    stages: [Duration; 6],
     waiting: Duration,
 }
 
 impl Pass {
     /// Returns the time of each phase per command, in microseconds. Decoding is the first phase.
-    fn micros(&self, meter: &Stopwatch) -> [f64; 7] {
+    fn micros(&self) -> [f64; 7] {
         let of = |duration: Duration| duration.as_secs_f64() * 1e6 / self.commands as f64;
-        let [core, instance, guest, calls, state, hash] = meter.spent();
+        let [core, instance, guest, calls, state, hash] = self.stages;
         [
             of(self.decoding),
             of(core.saturating_sub(self.decoding)),

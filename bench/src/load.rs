@@ -153,7 +153,8 @@ async fn measure(
 
     let latencies = closed_loop::total(load).await?;
     let count = latencies.count();
-    let per_command = |after: Duration, before| (after - before).as_micros() as f64 / count;
+    let per_command =
+        |after: Duration, before: Duration| (after - before).as_micros() as f64 / count;
     Ok(Measured {
         per_second: count / took.as_secs_f64(),
         node_cpu_us: per_command(nodes_after, nodes_before),

@@ -5,6 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
+use futures::future::BoxFuture;
 use quorate_core::apply::{EntryResult, apply_skipping};
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::levels;
@@ -17,12 +18,11 @@ use quorate_core::result::OperationResult;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 use quorate_core::stored_modules;
 use quorate_engine::Engine;
+use quorate_raft::machine::stopwatch::Stopwatch;
 use quorate_runtime::drive::Driver;
 use quorate_storage::file_disk::FileDisk;
 use quorate_storage::state::{Options, StateStore};
-use quorate_storage::{BoxFuture, Identity, LogDurability, LogPosition};
-
-use crate::meter::{CORE, MeasuredState, STATE, Stopwatch};
+use quorate_storage::{Identity, LogDurability, LogPosition};
 
 /// Storage of the replicated data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -84,30 +84,20 @@ impl Machine {
     }
 
     /// Applies an encoded entry, and commits its writes.
-    pub(crate) fn apply(
-        &mut self,
-        bytes: &[u8],
-        meter: Option<&Arc<Stopwatch>>,
-    ) -> Result<EntryResult> {
+    pub(crate) fn apply(&mut self, bytes: &[u8], meter: Option<&Stopwatch>) -> Result<EntryResult> {
         self.index += 1;
         let view = self.state.view();
         let view = match meter {
-            Some(meter) => Arc::new(MeasuredState::new(view, meter)) as Arc<dyn StateView>,
+            Some(meter) => meter.reading(view),
             None => view,
         };
-        if let Some(meter) = meter {
-            meter.enter(CORE);
-        }
-        let meter_of_core = meter.map(|meter| Arc::clone(meter) as Arc<dyn Meter>);
+        let meter_of_core = meter.map(|meter| Arc::new(meter.clone()) as Arc<dyn Meter>);
         let mut applied =
             apply_skipping(&view, &*self.engine, self.index, bytes, &[], meter_of_core)?;
         drop(view);
         let writes = std::mem::take(&mut applied.writes);
         match meter {
-            Some(meter) => {
-                meter.within(STATE, || self.state.commit(self.index, writes));
-                meter.leave();
-            }
+            Some(meter) => meter.state(|| self.state.commit(self.index, writes)),
             None => self.state.commit(self.index, writes),
         }
         Ok(applied)

@@ -12,7 +12,6 @@ mod growth;
 mod http;
 mod load;
 mod machine;
-mod meter;
 mod migrate;
 mod module_versions;
 mod queries;

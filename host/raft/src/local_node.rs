@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use super::rpc::{Envelope, Kind, NodeName};
+use parking_lot::Mutex;
 use quorate_storage::log::LogStore;
 use quorate_storage::state::StateStore;
 
@@ -33,7 +34,7 @@ impl LocalNode {
 
     /// Returns the id of the cluster, or zeros if the node has not joined one.
     pub fn cluster(&self) -> [u8; 16] {
-        *self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.cluster.lock()
     }
 
     /// Joins a cluster, and saves its id in both files.
@@ -48,7 +49,7 @@ impl LocalNode {
     ) -> io::Result<()> {
         log.set_cluster(cluster).await?;
         state.adopt_cluster(cluster);
-        *self.cluster.lock().unwrap_or_else(PoisonError::into_inner) = cluster;
+        *self.cluster.lock() = cluster;
         Ok(())
     }
 

@@ -11,10 +11,11 @@ use std::ops::RangeInclusive;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use parking_lot::{Mutex, MutexGuard};
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
 use tokio::sync::oneshot;
@@ -132,7 +133,7 @@ impl Driver {
 
     /// Fills `bytes` with random bytes. On a real node they are good enough for secrets.
     pub fn fill_random(&self, bytes: &mut [u8]) {
-        self.0.random.lock().unwrap_or_else(PoisonError::into_inner).fill_bytes(bytes);
+        self.0.random.lock().fill_bytes(bytes);
     }
 
     /// Returns random bytes, like [`Driver::fill_random`].
@@ -433,7 +434,7 @@ impl SimulatedTasks {
     }
 
     fn list(&self) -> MutexGuard<'_, TaskList> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use anyhow::Context as _;
 use quorate_core::state::StateView as _;
 use quorate_runtime::drive::Driver;
 use quorate_storage::file_disk::FileDisk;
 use quorate_storage::state::{Options, StateStore};
-use quorate_storage::{BoxFuture, Identity, LogDurability, LogPosition};
+use quorate_storage::{Identity, LogDurability, LogPosition};
 
 /// A log without a disk.
 #[derive(Debug)]

@@ -5,8 +5,7 @@
 //!
 //! This crate is internal: its API may change in any release.
 
-use std::future::Future;
-use std::pin::Pin;
+use futures::future::BoxFuture;
 
 pub mod disk;
 pub mod file_disk;
@@ -35,8 +34,6 @@ pub struct LogPosition {
     pub term: u64,
     pub index: u64,
 }
-
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Tells the state store which log entries are durable: it must not write an entry's effects
 /// earlier.

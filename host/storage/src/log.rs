@@ -15,8 +15,9 @@
 use std::fmt;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_runtime::drive::{Driver, TaskHandle};
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -145,18 +146,18 @@ impl Drop for LogHandle {
 
 impl LogHandle {
     fn take_writer(&self) -> Option<TaskHandle> {
-        let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.writer.lock();
         writer.take()
     }
 }
 
 impl LogShared {
     fn in_memory(&self) -> MutexGuard<'_, InMemoryLog> {
-        self.in_memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_memory.lock()
     }
 
     fn database(&self) -> MutexGuard<'_, Option<Arc<Database>>> {
-        self.database.lock().unwrap_or_else(PoisonError::into_inner)
+        self.database.lock()
     }
 
     fn close(&self) {

@@ -8,8 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use redb::{BackendError, StorageBackend};
 
 use super::disk::{Disk, DiskFile};
@@ -88,14 +89,14 @@ impl MemoryDisk {
         state.fault = None;
         state.broken = false;
         for content in state.files.values() {
-            lock(content).lose_power(choose);
+            content.lock().lose_power(choose);
         }
     }
 
     /// Returns the current content of a file, synced or not.
     pub fn contents(&self, name: &str) -> Option<Vec<u8>> {
         let state = self.state();
-        let content = lock(state.files.get(name)?);
+        let content = state.files.get(name)?.lock();
         Some(content.current.clone())
     }
 
@@ -112,7 +113,7 @@ impl MemoryDisk {
     pub fn copy(&self) -> Self {
         let copied = Self::new();
         for (name, content) in &self.state().files {
-            copied.place(name, lock(content).current.clone());
+            copied.place(name, content.lock().current.clone());
         }
         copied
     }
@@ -121,7 +122,7 @@ impl MemoryDisk {
     pub fn damage(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let state = self.state();
         if let Some(content) = state.files.get(name) {
-            let mut content = lock(content);
+            let mut content = content.lock();
             change(&mut content.current);
             content.durable = content.current.clone();
             content.unsynced.clear();
@@ -129,16 +130,12 @@ impl MemoryDisk {
     }
 
     fn state(&self) -> MutexGuard<'_, MemoryDiskState> {
-        lock(&self.0)
+        self.0.lock()
     }
 
     fn handle(&self, state: &MemoryDiskState, content: &Arc<Mutex<FileContent>>) -> MemoryFile {
         MemoryFile { disk: self.clone(), content: content.clone(), power_cycle: state.power_cycle }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl MemoryDiskState {
@@ -148,7 +145,7 @@ impl MemoryDiskState {
     }
 
     fn used_bytes(&self) -> u64 {
-        self.files.values().map(|content| lock(content).allocated_bytes()).sum()
+        self.files.values().map(|content| content.lock().allocated_bytes()).sum()
     }
 
     /// Counts a change. Fails if this is the change that an armed fault strikes.
@@ -290,15 +287,15 @@ impl MemoryFile {
     fn change(&self, change: FileChange) -> io::Result<()> {
         let mut state = self.powered()?;
         state.strike(false)?;
-        let growth = lock(&self.content).growth(&change);
+        let growth = self.content.lock().growth(&change);
         state.check_space(growth)?;
-        lock(&self.content).change(change);
+        self.content.lock().change(change);
         Ok(())
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let _state = self.powered()?;
-        let content = lock(&self.content);
+        let content = self.content.lock();
         let bytes = usize::try_from(offset)
             .ok()
             .and_then(|start| content.current.get(start..start.checked_add(out.len())?))
@@ -309,13 +306,13 @@ impl MemoryFile {
 
     fn bytes(&self) -> io::Result<u64> {
         let _state = self.powered()?;
-        Ok(lock(&self.content).current.len() as u64)
+        Ok(self.content.lock().current.len() as u64)
     }
 
     fn make_durable(&self) -> io::Result<()> {
         let mut state = self.powered()?;
         state.strike(true)?;
-        lock(&self.content).sync();
+        self.content.lock().sync();
         Ok(())
     }
 }
@@ -328,7 +325,7 @@ impl MemoryDatabaseFile {
     fn release(&self) {
         // After a power loss, another handle may have opened the file.
         if let Ok(_state) = self.0.powered() {
-            lock(&self.0.content).opened_as_database = false;
+            self.0.content.lock().opened_as_database = false;
         }
     }
 }
@@ -379,7 +376,7 @@ impl DiskFile for MemoryFile {
 
     fn allocated_bytes(&self) -> io::Result<u64> {
         let _state = self.powered()?;
-        Ok(lock(&self.content).allocated_bytes())
+        Ok(self.content.lock().allocated_bytes())
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -391,7 +388,7 @@ impl Disk for MemoryDisk {
     fn open_database(&self, name: &str) -> io::Result<Box<dyn StorageBackend>> {
         let mut state = self.state();
         let content = state.files.entry(name.to_owned()).or_default().clone();
-        let was_open = std::mem::replace(&mut lock(&content).opened_as_database, true);
+        let was_open = std::mem::replace(&mut content.lock().opened_as_database, true);
         if was_open {
             let text = format!("{name} is open already");
             return Err(io::Error::new(io::ErrorKind::WouldBlock, text));
@@ -447,5 +444,4 @@ impl Disk for MemoryDisk {
 }
 
 #[cfg(test)]
-#[path = "memory_disk_test.rs"]
-mod tests;
+mod memory_disk_test;

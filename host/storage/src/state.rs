@@ -9,9 +9,10 @@
 //! Snapshots contain only what was flushed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_core::state::{Fault, Value};
 use quorate_runtime::drive::{Driver, TaskHandle};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -306,7 +307,7 @@ impl StateStore {
     pub async fn close(self) {
         // The thread may have ended already.
         let _ = self.requests.send(StateFileRequest::Close).await;
-        let running = lock(&self.running).take();
+        let running = self.running.lock().take();
         if let Some(running) = running {
             running.ended().await;
         }
@@ -326,7 +327,7 @@ impl StateStore {
 
 impl StateStoreShared {
     fn inner(&self) -> MutexGuard<'_, StateStoreInner> {
-        lock(&self.inner)
+        self.inner.lock()
     }
 
     fn base(&self) -> Arc<StateFileView> {
@@ -401,10 +402,6 @@ impl StateStoreInner {
         self.check_flush = None;
         std::mem::replace(&mut self.layers, StoreLayers::over(base, self.version))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

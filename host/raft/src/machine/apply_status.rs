@@ -1,10 +1,10 @@
 //! Facts about the entries that were applied last.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::entry::EntryPayload;
+use parking_lot::Mutex;
 use quorate_core::state::Fault;
 use quorate_runtime::drive::Instant;
 use quorate_storage::state::StateStore;
@@ -47,10 +47,6 @@ impl Default for ApplyStatus {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ApplyStatus {
     /// Continues from the position of `state`, after a start or the install of a snapshot.
     ///
@@ -70,7 +66,7 @@ impl ApplyStatus {
 
     /// Records the state hash after the entry at `index`.
     pub fn add_hash(&self, index: u64, hash: [u8; 32]) {
-        let mut hashes = lock(&self.hashes);
+        let mut hashes = self.hashes.lock();
         if hashes.len() == HASHES_MAX {
             hashes.pop_front();
         }
@@ -80,7 +76,7 @@ impl ApplyStatus {
     /// Returns index and state hash of the last entries, in ascending order. Entries without
     /// operations are missing, because they do not change the hash.
     pub fn hashes(&self) -> Vec<(u64, [u8; 32])> {
-        lock(&self.hashes).iter().copied().collect()
+        self.hashes.lock().iter().copied().collect()
     }
 
     /// Returns a receiver of the index of the last applied entry. The hash of that entry is already
@@ -99,26 +95,26 @@ impl ApplyStatus {
     /// Waits briefly if this follower has received the activation of a module, and not applied it yet. The
     /// leader may run the new module already, so call this before converting a payload. Cancel-safe.
     pub async fn wait_for_activation(&self) {
-        let Some(index) = *lock(&self.activation) else { return };
+        let Some(index) = *self.activation.lock() else { return };
         self.wait_briefly_for(index).await;
     }
 
     /// Returns the index that this follower must apply to have the leader's module, and the time at which it
     /// last heard of that. Returns `None` if no leader has sent its commit index yet.
     pub fn index_with_leaders_module(&self) -> Option<(u64, Instant)> {
-        let (committed, heard_at) = (*lock(&self.leader_commit))?;
-        Some((committed.max(lock(&self.activation).unwrap_or(0)), heard_at))
+        let (committed, heard_at) = (*self.leader_commit.lock())?;
+        Some((committed.max(self.activation.lock().unwrap_or(0)), heard_at))
     }
 
     /// Records the commit index in a message from a leader.
     pub(crate) fn note_leader_commit(&self, index: Option<u64>, now: Instant) {
-        let mut known = lock(&self.leader_commit);
+        let mut known = self.leader_commit.lock();
         *known = index.max(known.map(|(index, _)| index)).map(|index| (index, now));
     }
 
     /// Looks for activations among entries from a leader.
     pub(crate) fn note_received(&self, entries: &[Entry]) {
-        let mut activation = lock(&self.activation);
+        let mut activation = self.activation.lock();
         for entry in entries {
             // A new leader may overwrite the activation.
             activation.take_if(|index| entry.log_id.index <= *index);
@@ -159,10 +155,10 @@ impl ApplyStatus {
     /// Returns the reason why the last attempt to activate a first module failed. `None` after a
     /// success. The state does not contain the reason, so it is unknown after a restart.
     pub fn first_module_refused(&self) -> Option<String> {
-        lock(&self.first_module_refusal).clone()
+        self.first_module_refusal.lock().clone()
     }
 
     pub fn set_first_module_refused(&self, reason: Option<String>) {
-        *lock(&self.first_module_refusal) = reason;
+        *self.first_module_refusal.lock() = reason;
     }
 }

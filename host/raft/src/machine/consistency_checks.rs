@@ -5,8 +5,8 @@
 //! of that entry, and asks the others for theirs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use quorate_storage::state::FlushedView;
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -70,10 +70,6 @@ pub struct PendingCheck {
     pub flushed: oneshot::Receiver<FlushedView>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ConsistencyChecks {
     /// Begins the check at the entry `index`. `flushed` is `None` if this node will have no file as
     /// of that entry.
@@ -84,7 +80,7 @@ impl ConsistencyChecks {
         flushed: Option<oneshot::Receiver<FlushedView>>,
     ) {
         let digest = if flushed.is_some() { Digest::Unknown } else { Digest::Lost };
-        let mut checks = lock(&self.checks);
+        let mut checks = self.checks.lock();
         checks.insert(index, Check { range: range.clone(), digest });
         while checks.len() > KEPT_MAX {
             checks.pop_first();
@@ -95,7 +91,7 @@ impl ConsistencyChecks {
             return;
         };
         // Only the newest check is compared, so it replaces one that has not begun.
-        let earlier = lock(&self.pending).replace(PendingCheck { index, range, flushed });
+        let earlier = self.pending.lock().replace(PendingCheck { index, range, flushed });
         if let Some(earlier) = earlier {
             self.settle(earlier.index, Digest::Lost);
         }
@@ -105,7 +101,7 @@ impl ConsistencyChecks {
     /// Waits for the next check whose digest must be computed. Cancel-safe.
     pub async fn next(&self) -> PendingCheck {
         loop {
-            if let Some(pending) = lock(&self.pending).take() {
+            if let Some(pending) = self.pending.lock().take() {
                 return pending;
             }
             self.wake.notified().await;
@@ -114,7 +110,7 @@ impl ConsistencyChecks {
 
     /// Stores this node's digest for a check.
     pub fn settle(&self, index: u64, digest: Digest) {
-        if let Some(check) = lock(&self.checks).get_mut(&index) {
+        if let Some(check) = self.checks.lock().get_mut(&index) {
             check.digest = digest;
         }
         self.settled.send_if_modified(|newest| {
@@ -128,7 +124,7 @@ impl ConsistencyChecks {
 
     /// Returns this node's digest for a check. `applied` is the index of the last applied entry.
     pub fn digest(&self, index: u64, applied: u64) -> Digest {
-        match lock(&self.checks).get(&index) {
+        match self.checks.lock().get(&index) {
             Some(check) => check.digest,
             None if applied >= index => Digest::Lost,
             None => Digest::Unknown,
@@ -137,7 +133,7 @@ impl ConsistencyChecks {
 
     /// Returns the range of a check, unless it is forgotten.
     pub fn range(&self, index: u64) -> Option<KeyRange> {
-        lock(&self.checks).get(&index).map(|check| check.range.clone())
+        self.checks.lock().get(&index).map(|check| check.range.clone())
     }
 
     /// Returns a receiver of the newest check whose digest is computed or lost.

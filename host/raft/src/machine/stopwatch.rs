@@ -1,9 +1,10 @@
 //! Measures the stages of applying an entry. While a nested stage runs, the time of the outer one
 //! stops.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_core::meter::{ApplyPhase, Meter};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 
@@ -16,7 +17,7 @@ const STAGES: [Stage; 6] =
 
 /// The times of one entry. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(super) struct Stopwatch {
+pub struct Stopwatch {
     driver: Driver,
     laps: Arc<Mutex<Laps>>,
 }
@@ -39,20 +40,20 @@ impl Laps {
 }
 
 impl Stopwatch {
-    pub(super) fn start(driver: &Driver) -> Self {
+    pub fn start(driver: &Driver) -> Self {
         let laps =
             Laps { running: vec![0], since: driver.now(), spent: [Duration::ZERO; STAGES.len()] };
         Self { driver: driver.clone(), laps: Arc::new(Mutex::new(laps)) }
     }
 
     /// Wraps `state`, so that reads of it are measured.
-    pub(super) fn reading(&self, state: Arc<dyn StateView>) -> Arc<dyn StateView> {
+    pub fn reading(&self, state: Arc<dyn StateView>) -> Arc<dyn StateView> {
         let watch = self.clone();
         Arc::new(Reading { state, watch })
     }
 
     /// Measures `work` as a part of [`Stage::State`].
-    pub(super) fn state<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub fn state<T>(&self, work: impl FnOnce() -> T) -> T {
         self.switch(Stage::State);
         let done = work();
         self.end();
@@ -60,12 +61,17 @@ impl Stopwatch {
     }
 
     /// Adds the times to `metrics`.
-    pub(super) fn stop(&self, metrics: &Metrics) {
-        let mut laps = self.laps();
-        laps.lap(self.driver.now());
-        for (stage, spent) in STAGES.into_iter().zip(laps.spent) {
+    pub fn stop(&self, metrics: &Metrics) {
+        for (stage, spent) in STAGES.into_iter().zip(self.spent()) {
             metrics.stage(stage, spent);
         }
+    }
+
+    /// Returns the time of core, the instance, the guest, host calls, the state and the hash.
+    pub fn spent(&self) -> [Duration; STAGES.len()] {
+        let mut laps = self.laps();
+        laps.lap(self.driver.now());
+        laps.spent
     }
 
     fn switch(&self, stage: Stage) {
@@ -76,7 +82,7 @@ impl Stopwatch {
     }
 
     fn laps(&self) -> MutexGuard<'_, Laps> {
-        self.laps.lock().unwrap_or_else(PoisonError::into_inner)
+        self.laps.lock()
     }
 }
 
@@ -121,8 +127,6 @@ impl StateView for Reading {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     #[tokio::test(start_paused = true)]

@@ -5,7 +5,9 @@
 //! the cluster could elect a leader that lacks acknowledged entries.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::super::rpc::NodeName;
 use super::super::types::NodeId;
@@ -49,7 +51,7 @@ impl Acknowledged {
     }
 
     fn peers(&self) -> MutexGuard<'_, Peers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Addresses that members announce. They are newer than those of the membership.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_runtime::drive::Instant;
 
 use super::super::types::{Member, NodeId};
@@ -38,6 +39,6 @@ impl AnnouncedAddresses {
     }
 
     fn members(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Member, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

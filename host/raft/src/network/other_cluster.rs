@@ -1,8 +1,9 @@
 //! Signs that two clusters use the addresses of one.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_runtime::drive::Instant;
 
 use super::super::types::NodeId;
@@ -52,6 +53,6 @@ impl OtherCluster {
     }
 
     fn last(&self) -> MutexGuard<'_, Option<(Sighting, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

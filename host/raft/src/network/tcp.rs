@@ -19,15 +19,17 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use futures::stream::{self, BoxStream, FuturesUnordered};
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
 use futures::{FutureExt, Stream, StreamExt};
+use parking_lot::Mutex;
+use quorate_client::connect_tcp;
 use quorate_runtime::drive::{Driver, Instant};
-use quorate_storage::BoxFuture;
 use quorate_zmtp::{AddressCounts, RateLimit};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -54,8 +56,6 @@ const STRANGERS_PER_ADDRESS: usize = 16;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time to connect, over all addresses of a name.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
-/// Pause before the next address of a name is tried in parallel. RFC 8305 recommends 250 ms.
-const NEXT_ADDRESS_PAUSE: Duration = Duration::from_millis(250);
 /// Time for a call on [`Lane::Control`]. Other calls may take as long as the peer is alive.
 const CONTROL_TIME: Duration = Duration::from_secs(5);
 /// Interval of [`FrameKind::Alive`] on a connection without other frames.
@@ -117,7 +117,7 @@ impl TcpTransport {
     /// Takes an unused connection that is not too old.
     fn take_idle(&self, target: &Target) -> Option<Connection> {
         let now = self.driver.now();
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         idle.retain(|_, connections| {
             connections.retain(|idle| now.saturating_duration_since(idle.since) < IDLE_TIME_MAX);
             !connections.is_empty()
@@ -126,7 +126,7 @@ impl TcpTransport {
     }
 
     fn keep(&self, target: Target, connection: Connection) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         idle.entry(target).or_default().push(Idle { since: self.driver.now(), connection });
     }
 
@@ -166,7 +166,7 @@ impl TcpTransport {
             address: address.clone(),
             reason: error.to_string(),
         };
-        let Ok(connected) = timeout(CONNECT_TIME, connect(address)).await else {
+        let Ok(connected) = timeout(CONNECT_TIME, connect_tcp(address)).await else {
             return Err(LinkError::Timeout { address: address.clone() });
         };
         let socket = connected.map_err(unreachable)?;
@@ -294,24 +294,6 @@ impl Connection {
         timeout(SEND_TIME_MAX, write_frame(&mut self.writer, FrameKind::Data, request)).await??;
         let answer = receive(&mut self.reader, SILENCE_MAX).await?;
         answer.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
-    }
-}
-
-/// Connects to the first address of a name that answers, because some addresses may be dead.
-pub async fn connect(address: &str) -> io::Result<TcpStream> {
-    let mut addresses = tokio::net::lookup_host(address).await?.peekable();
-    let mut attempts = FuturesUnordered::new();
-    let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    loop {
-        attempts.extend(addresses.next().map(TcpStream::connect));
-        tokio::select! {
-            connected = attempts.next() => match connected {
-                Some(Ok(socket)) => return Ok(socket),
-                Some(Err(error)) => failed = error,
-                None => return Err(failed),
-            },
-            () = sleep(NEXT_ADDRESS_PAUSE), if addresses.peek().is_some() => {}
-        }
     }
 }
 
@@ -614,5 +596,4 @@ async fn serve_stream(
 }
 
 #[cfg(test)]
-#[path = "tcp_test.rs"]
-mod tests;
+mod tcp_test;

@@ -17,11 +17,15 @@ pub enum Error {
     /// The file was probably copied from another data directory.
     #[error(
         "{FILE} belongs to the data directory {}, the rest of this directory to {}",
-        hex(found),
-        hex(expected)
+        hex::encode(found),
+        hex::encode(expected)
     )]
     OtherIncarnation { found: [u8; 16], expected: [u8; 16] },
-    #[error("{FILE} belongs to cluster {}, expected is {}", hex(found), hex(expected))]
+    #[error(
+        "{FILE} belongs to cluster {}, expected is {}",
+        hex::encode(found),
+        hex::encode(expected)
+    )]
     OtherCluster { found: [u8; 16], expected: [u8; 16] },
     /// The log no longer has the entries that the state needs next.
     #[error(
@@ -110,8 +114,4 @@ impl IntoIo for Arc<Error> {
     fn into_io(self) -> io::Error {
         io::Error::new(self.kind(), self)
     }
-}
-
-fn hex(id: &[u8; 16]) -> String {
-    id.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -5,8 +5,9 @@
 
 use std::fmt;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use quorate_core::state::{Fault, Order, Value};
 use redb::{
     ReadOnlyTable, ReadableDatabase, ReadableTable, ReadableTableMetadata, Table, TableDefinition,
@@ -16,7 +17,7 @@ use tokio::sync::watch;
 use super::empty_ranges::{EmptyRange, EmptyRanges};
 use super::file_header::{ContentSummary, FORMAT, PairSummary, StateFileHeader, StateProgress};
 use super::scrub::ScrubProgress;
-use super::{OpenCheck, OpenError, StateStoreShared, lock};
+use super::{OpenCheck, OpenError, StateStoreShared};
 use crate::disk::Disk;
 use crate::redb_file::{self, Guarded, catch_panic, checksum, is_damage};
 
@@ -154,7 +155,7 @@ impl Database {
     fn report_damage(&self, damage: &Fault) {
         // Keep the lock during the report. So an install of a snapshot, which takes the lock too,
         // sees that the store has failed.
-        let owner = lock(&self.owner);
+        let owner = self.owner.lock();
         if let Some(owner) = owner.upgrade() {
             owner.report_damage(damage);
         }
@@ -326,7 +327,7 @@ impl StateFileView {
     /// From now on, reports damage of this file only to `owner`.
     pub(super) fn report_damage_to(&self, owner: Weak<StateStoreShared>) {
         if let Some(source) = &self.source {
-            *lock(&source.database.owner) = owner;
+            *source.database.owner.lock() = owner;
         }
     }
 

@@ -7,7 +7,7 @@
 //! `tombstone_ranges` is a different cache: it also covers the memtables, and changes with each
 //! commit.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
 
 /// If there are more ranges, a new one replaces the oldest.
 const RANGES_MAX: usize = 8;
@@ -81,7 +81,7 @@ impl EmptyRanges {
     }
 
     fn known(&self) -> MutexGuard<'_, KnownRanges> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

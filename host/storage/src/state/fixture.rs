@@ -1,20 +1,19 @@
 //! Helpers for the tests of the state store.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_core::state::{Order, StateView, Visit};
 use quorate_runtime::drive::Driver;
 use tokio::sync::watch;
 
 use super::{OpenError, Options, StateStore};
 use crate::memory_disk::MemoryDisk;
-use crate::{BoxFuture, Identity, LogDurability, LogPosition};
+use crate::{Identity, LogDurability, LogPosition};
 
 pub(crate) const IDENTITY: Identity = Identity { cluster: [7; 16], node: 1, incarnation: [9; 16] };
 

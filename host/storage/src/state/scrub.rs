@@ -13,7 +13,7 @@ use quorate_core::state::{Fault, Order};
 
 use super::database::summary;
 use super::file_header::ContentSummary;
-use super::{StateStore, StateStoreShared, lock};
+use super::{StateStore, StateStoreShared};
 
 /// Bytes that are read between two pauses. A flush waits for this at most.
 const PIECE_BYTES: u64 = 256 << 10;
@@ -51,7 +51,7 @@ impl StateStore {
     /// If the file is damaged. The store has failed then.
     pub async fn scrub(&self) -> Result<(), Fault> {
         let pass = u64::from_be_bytes(self.shared.driver.random());
-        *lock(&self.shared.scrub_progress) = ScrubProgress { pass, ..ScrubProgress::default() };
+        *self.shared.scrub_progress.lock() = ScrubProgress { pass, ..ScrubProgress::default() };
         loop {
             let shared: Arc<StateStoreShared> = self.shared.clone();
             let read = move || shared.scrub_piece(pass);
@@ -59,7 +59,7 @@ impl StateStore {
                 Ok(Piece::End) => return Ok(()),
                 Ok(Piece::Read { bytes }) => self.shared.pause_after(bytes).await,
                 // A snapshot has replaced the damaged file, or a later scrub will find the damage.
-                Err(_) if lock(&self.shared.scrub_progress).pass != pass => return Ok(()),
+                Err(_) if self.shared.scrub_progress.lock().pass != pass => return Ok(()),
                 Err(fault) => {
                     self.shared.fail(fault.clone());
                     return Err(fault);
@@ -77,7 +77,7 @@ impl StateStoreShared {
 
     /// Reads the next piece. Flushes wait meanwhile.
     fn scrub_piece(&self, pass: u64) -> Result<Piece, Fault> {
-        let mut progress = lock(&self.scrub_progress);
+        let mut progress = self.scrub_progress.lock();
         if progress.pass != pass {
             return Ok(Piece::End);
         }

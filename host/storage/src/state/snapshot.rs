@@ -6,16 +6,17 @@
 //! While a transfer is running, or can still be resumed, its snapshot stays the current one.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_core::state::Fault;
 use quorate_runtime::drive::{Driver, Instant};
 
 use super::database::StateFileView;
 use super::file_header::{Membership, StateProgress};
 use super::stream::{StreamHeader, StreamWriter, checked_payload, read_chunk};
-use super::{Options, StateStore, StateStoreShared, lock};
+use super::{Options, StateStore, StateStoreShared};
 use crate::LogPosition;
 use crate::disk::{Disk, DiskFile};
 
@@ -149,7 +150,7 @@ impl StateSnapshot {
     pub async fn open(&self) -> Result<SnapshotReader, SnapshotError> {
         let transfer = Transfer::begin(self.clone());
         let _spooling = self.0.spooling.lock().await;
-        let content = lock(&self.0.content).clone();
+        let content = self.0.content.lock().clone();
         let spool = match content {
             Content::Expired => return Err(self.0.expired()),
             Content::Spool(spool) => spool,
@@ -158,7 +159,7 @@ impl StateSnapshot {
                 let snapshot = self.0.clone();
                 let write = move || snapshot.write_spool(&base);
                 let spool = Arc::new(self.0.driver.blocking(write).await?);
-                let mut content = lock(&self.0.content);
+                let mut content = self.0.content.lock();
                 if matches!(*content, Content::Expired) {
                     return Err(self.0.expired());
                 }
@@ -177,7 +178,7 @@ impl StateSnapshot {
 
     /// Returns true if the snapshot has expired.
     pub fn is_gone(&self) -> bool {
-        matches!(*lock(&self.0.content), Content::Expired)
+        matches!(*self.0.content.lock(), Content::Expired)
     }
 
     /// Returns true if a transfer is running or can be resumed, or if its receiver still copies the
@@ -186,7 +187,7 @@ impl StateSnapshot {
         if self.is_gone() {
             return false;
         }
-        let transfers = lock(&self.0.transfers);
+        let transfers = self.0.transfers.lock();
         transfers.open > 0 || transfers.kept_until.is_some_and(|until| now < until)
     }
 }
@@ -195,10 +196,10 @@ impl StateSnapshotInner {
     /// Applies the age limits. Returns false if the snapshot has expired.
     fn expire(&self, now: Instant) -> bool {
         let age = now.duration_since(self.created);
-        let mut content = lock(&self.content);
+        let mut content = self.content.lock();
         let age_max = match *content {
             // The spool is being written, and will replace the view.
-            Content::View(_) if lock(&self.transfers).open > 0 => return true,
+            Content::View(_) if self.transfers.lock().open > 0 => return true,
             Content::View(_) => self.options.snapshot_view_age_max,
             Content::Spool(_) => self.options.spool_age_max,
             Content::Expired => return false,
@@ -210,7 +211,7 @@ impl StateSnapshotInner {
     }
 
     fn give_up(&self) {
-        *lock(&self.content) = Content::Expired;
+        *self.content.lock() = Content::Expired;
     }
 
     fn expired(&self) -> SnapshotError {
@@ -239,7 +240,7 @@ impl StateSnapshotInner {
 
     /// Fails if the snapshot has expired, or if too little disk space is free.
     fn check_writable(&self) -> Result<(), SnapshotError> {
-        if matches!(*lock(&self.content), Content::Expired) {
+        if matches!(*self.content.lock(), Content::Expired) {
             return Err(self.expired());
         }
         let failed = |error| Fault::new(format!("read the free disk space: {error}"));
@@ -247,7 +248,7 @@ impl StateSnapshotInner {
         let kept = self.options.spool_free_bytes_min;
         if free < kept {
             tracing::warn!(id = self.id, free, kept, "no room for a snapshot");
-            *lock(&self.no_room) = Some((self.driver.now(), free));
+            *self.no_room.lock() = Some((self.driver.now(), free));
             return Err(SnapshotError::NoRoom { free, kept });
         }
         Ok(())
@@ -256,7 +257,7 @@ impl StateSnapshotInner {
     /// Fails if an attempt found too little space a short time ago.
     fn check_last_attempt(&self) -> Result<(), SnapshotError> {
         let window = self.options.resume_window;
-        match *lock(&self.no_room) {
+        match *self.no_room.lock() {
             Some((at, free)) if self.driver.now() < at + window => {
                 Err(SnapshotError::NoRoom { free, kept: self.options.spool_free_bytes_min })
             }
@@ -311,7 +312,7 @@ struct Transfer {
 
 impl Transfer {
     fn begin(snapshot: StateSnapshot) -> Self {
-        lock(&snapshot.0.transfers).open += 1;
+        snapshot.0.transfers.lock().open += 1;
         Self { snapshot, finished: false }
     }
 }
@@ -319,7 +320,7 @@ impl Transfer {
 impl Drop for Transfer {
     fn drop(&mut self) {
         let inner = &self.snapshot.0;
-        let mut transfers = lock(&inner.transfers);
+        let mut transfers = inner.transfers.lock();
         transfers.open -= 1;
         let now = inner.driver.now();
         // After a complete transfer, the receiver needs the log since the snapshot. It gets as much
@@ -409,14 +410,14 @@ pub(super) struct StateSnapshots {
 impl StateSnapshots {
     /// Lets the next caller get a new snapshot.
     pub(super) fn replace_current(&self) {
-        lock(&self.current).take();
+        self.current.lock().take();
     }
 }
 
 impl StateStoreShared {
     fn create_snapshot(&self, base: Arc<StateFileView>, position: LogPosition) -> StateSnapshot {
         let snapshot = StateSnapshot::new(self, base, position);
-        let mut open = lock(&self.snapshots.open);
+        let mut open = self.snapshots.open.lock();
         open.push(Arc::downgrade(&snapshot.0));
         drop(open);
         // The flush thread checks the age of open snapshots.
@@ -426,7 +427,7 @@ impl StateStoreShared {
 
     pub(super) fn expire_all_snapshots(&self) {
         self.snapshots.replace_current();
-        for inner in lock(&self.snapshots.open).drain(..) {
+        for inner in self.snapshots.open.lock().drain(..) {
             if let Some(inner) = inner.upgrade() {
                 inner.give_up();
             }
@@ -435,7 +436,7 @@ impl StateStoreShared {
 
     /// Applies the age limits. Returns true if there are still open snapshots.
     pub(super) fn expire_snapshots(&self, now: Instant) -> bool {
-        let mut current = lock(&self.snapshots.current);
+        let mut current = self.snapshots.current.lock();
         if let Some(snapshot) = &*current
             && !snapshot.is_in_use(now)
             && self.base().progress().applied != Some(snapshot.position())
@@ -443,7 +444,7 @@ impl StateStoreShared {
             current.take();
         }
         drop(current);
-        let mut open = lock(&self.snapshots.open);
+        let mut open = self.snapshots.open.lock();
         open.retain(|inner| inner.upgrade().is_some_and(|inner| inner.expire(now)));
         !open.is_empty()
     }
@@ -482,7 +483,7 @@ impl StateStore {
     /// Returns the position of the current snapshot if it is in use. The log after that position must
     /// not be purged.
     pub fn held_snapshot(&self) -> Option<LogPosition> {
-        let current = lock(&self.shared.snapshots.current);
+        let current = self.shared.snapshots.current.lock();
         let now = self.shared.driver.now();
         let in_use = current.as_ref().filter(|snapshot| snapshot.is_in_use(now));
         in_use.map(StateSnapshot::position)
@@ -490,7 +491,7 @@ impl StateStore {
 
     fn newest_snapshot(&self, prefer: Prefer) -> Option<StateSnapshot> {
         let shared = &self.shared;
-        let mut current = lock(&shared.snapshots.current);
+        let mut current = shared.snapshots.current.lock();
         let base = shared.base();
         let position = base.progress().applied?;
         let now = shared.driver.now();

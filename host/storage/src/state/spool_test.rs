@@ -1,7 +1,5 @@
 //! Tests of the lifetime and the content of snapshots and their spools.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -179,7 +177,7 @@ impl Disk for Gated {
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         self.waits.store(true, Ordering::SeqCst);
-        lock(&self.permission).recv().unwrap();
+        self.permission.lock().unwrap().recv().unwrap();
         self.disk.create(name)
     }
 

@@ -1,13 +1,12 @@
 //! Tests of memtables, flushes and views.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use proptest::prelude::*;
 use quorate_core::state::{Order, StateView, Visit};
 
@@ -16,7 +15,6 @@ use super::fixture::{
     scanned, simulate, value_of,
 };
 use super::*;
-use crate::BoxFuture;
 use crate::memory_disk::MemoryDisk;
 
 #[derive(Debug, Clone)]

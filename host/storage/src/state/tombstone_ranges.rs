@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use quorate_core::state::Order;
 
 use super::memtable::Write;
@@ -55,7 +55,7 @@ impl TombstoneRanges {
     }
 
     fn known(&self) -> MutexGuard<'_, KnownRanges> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Splits the ranges at the keys that commit `version` writes.
