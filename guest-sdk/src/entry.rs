@@ -104,8 +104,9 @@ fn operation<M: Module>(
         (Export::MigrateDown, Call::Migrate(step), _) => {
             return conversion::migration_step(cx, step, M::migrate_down_step).map(Returned::from);
         }
-        (Export::CheckData, Call::CheckData { start }, _) => {
-            return collection::check_data::<M>(cx.store(), start).map(Returned::Response);
+        (Export::CheckData, Call::CheckData { start, is_prepared }, _) => {
+            return collection::check_data::<M>(cx.store(), start, is_prepared)
+                .map(Returned::Response);
         }
         (export, call, _) => panic!("the host called {export:?} with {call:?}"),
     }

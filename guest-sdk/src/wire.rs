@@ -43,6 +43,8 @@ pub(crate) enum Call<'a> {
     },
     Migrate(MigrationStep<'a>),
     CheckData {
+        /// False if indexes may not match their tables yet.
+        is_prepared: bool,
         start: &'a [u8],
     },
     Prepare {
@@ -150,10 +152,11 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
             cursor: reader.bytes()?,
             argument: reader.rest(),
         }),
-        10 => Call::CheckData { start: reader.rest() },
+        10 => Call::CheckData { start: reader.rest(), is_prepared: true },
         11 => Call::Prepare { cursor: reader.rest() },
         12 => Call::SessionExists { capabilities: reader.capabilities()? },
         13 => Call::SessionGone,
+        14 => Call::CheckData { start: reader.rest(), is_prepared: false },
         _ => Call::Unknown,
     };
     Some((header, call))
@@ -226,8 +229,6 @@ pub(crate) fn close_session_effect(session: SessionId) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
     use super::*;
 
     #[test]

@@ -172,7 +172,11 @@ pub(super) fn check_listed<M: Module>(name: &str) {
 
 /// Decodes the stored entries from the key `start` on, until it reaches a limit. Returns the response of
 /// `quorate_check_data` (docs/module-abi.md).
-pub(crate) fn check_data<M: Module>(store: Store<'_>, start: &[u8]) -> Result<Vec<u8>> {
+pub(crate) fn check_data<M: Module>(
+    store: Store<'_>,
+    start: &[u8],
+    is_prepared: bool,
+) -> Result<Vec<u8>> {
     let entries = store.scan(start, &[], Order::Ascending, CHECKED_ENTRIES, CHECKED_BYTES)?;
     let (mut decoded, mut unknown) = (0_u32, Vec::new());
     let (mut last, mut budget) = (None, Budget::new(CHECKED_BYTES));
@@ -181,15 +185,20 @@ pub(crate) fn check_data<M: Module>(store: Store<'_>, start: &[u8]) -> Result<Ve
             break;
         }
         last = Some(key);
+        let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
         let mut collections = M::COLLECTIONS.iter();
         match collections.find_map(|owner| Some((owner, owner.check_entry(key, value)?))) {
+            // The preparation replaces entries of an index that do not fit.
+            Some((owner, _)) if !is_prepared && owner.has_index(&String::from_utf8_lossy(name)) => {
+            }
             Some((owner, checked)) => {
                 checked.map_err(|error| with_key(&error, key))?;
-                owner.check_indexes(store, key, value, &mut budget)?;
+                if is_prepared {
+                    owner.check_indexes(store, key, value, &mut budget)?;
+                }
                 decoded += 1;
             }
             None => {
-                let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
                 let name = &name[..name.len().min(NAME_BYTES_MAX)];
                 if unknown.last() != Some(&name) {
                     unknown.push(name);

@@ -18,13 +18,16 @@ pub struct DataCheck {
     /// The first value that the module cannot decode, or another reason why the check failed.
     pub error: Option<String>,
     /// First key of the next part.
-    next: Vec<u8>,
+    pub next: Vec<u8>,
+    /// The module has begun to prepare the data, but has not finished.
+    pub is_unprepared: bool,
 }
 
 impl DataCheck {
     /// Returns the input of the next call.
     pub fn input(&self) -> Vec<u8> {
-        CallHeader::default().input(tag::CHECK_DATA, |input| input.extend_from_slice(&self.next))
+        let tag = if self.is_unprepared { tag::CHECK_UNPREPARED_DATA } else { tag::CHECK_DATA };
+        CallHeader::default().input(tag, |input| input.extend_from_slice(&self.next))
     }
 
     /// Adds the outcome of a call. Returns true if the check needs another call.

@@ -23,6 +23,8 @@ pub mod tag {
     pub const SESSION_EXISTS: u8 = 12;
     /// A session in the module's data that had ended when the module became active.
     pub const SESSION_GONE: u8 = 13;
+    /// Like [`CHECK_DATA`], while the preparation is not complete.
+    pub const CHECK_UNPREPARED_DATA: u8 = 14;
 }
 
 /// Fields of the input's header.
