@@ -1,6 +1,5 @@
 //! Requests that every node can serve. They go to the next node if one does not answer.
 
-use hyper::StatusCode;
 use quorate_node::admin::{ErrorBody, ErrorCode};
 use tokio::time::Instant;
 

@@ -106,7 +106,7 @@ async fn old_skip_without_a_directory_is_refused_with_the_new_command() {
     let Ok(Cli { command: Command::OldSkip(args), options }) = Cli::parse_line(line) else {
         panic!("the line is not accepted");
     };
-    let error = skip(&args, &options).await.expect_err("no node was changed");
+    let error = repair_skip(&args, &options).await.expect_err("no node was changed");
     assert_eq!((error.slug(), error.exit()), (Slug::SkipRefused, Exit::REFUSED));
     assert!(error.text(false).contains("quorate repair skip --data-dir DIR 1207 3 --whole"));
 }

@@ -116,7 +116,7 @@ impl ClusterFolder {
             let text: String = text.split_whitespace().collect();
             let blocks = text.split("-----BEGINCERTIFICATE-----").skip(1);
             let bodies = blocks.filter_map(|block| Some(block.split_once('-')?.0.to_owned()));
-            Ok::<Vec<String>>(bodies.collect())
+            Ok::<Vec<String>, CliError>(bodies.collect())
         };
         let trusted = authorities(folder)?;
         Ok(authorities(&self.path)?.iter().any(|own| trusted.contains(own)))

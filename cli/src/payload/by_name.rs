@@ -331,8 +331,8 @@ fn suggestion<'a>(name: &str, names: impl Iterator<Item = &'a str>) -> String {
 mod tests {
     use super::*;
 
-    const KV: &[u8] = include_bytes!("../../modules/prebuilt/kv.wasm");
-    const COUNTER: &[u8] = include_bytes!("../../modules/prebuilt/counter.wasm");
+    const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
+    const COUNTER: &[u8] = include_bytes!("../../../modules/prebuilt/counter.wasm");
 
     /// Returns the JSON or the message of the error.
     fn converted(code: &[u8], kind: CallKind, line: &str) -> String {
