@@ -1,38 +1,53 @@
-//! Typed clients of the shipped modules.
-//!
-//! If the generator has changed, write the files in `clients/` again, and check in the difference:
-//! `quorate generate ts --module modules/prebuilt/kv.wasm --out cli/tests/clients/kv.ts`.
+//! `quorate generate`, without a cluster. `tests/tests/cluster/interop/` compiles and runs the clients.
 
-use std::process::Command;
+use std::process::{Command, Output};
+
+/// Runs `quorate generate` for a shipped module.
+pub(crate) fn generate(language: &str, module: &str, flags: &[&str]) -> Output {
+    let module = format!("{}/../modules/prebuilt/{module}.wasm", env!("CARGO_MANIFEST_DIR"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["generate", language, "--module", &module]).args(flags).output().unwrap()
+}
+
+fn text(bytes: Vec<u8>) -> String {
+    String::from_utf8(bytes).unwrap()
+}
 
 #[test]
-fn generated_clients_are_up_to_date() {
-    for module in ["counter", "kv", "work-queue"] {
-        for language in ["ts", "py"] {
-            let client = format!("tests/clients/{}.{language}", module.replace('-', "_"));
-            let module = format!("../modules/prebuilt/{module}.wasm");
-            let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
-                .args(["generate", language, "--module", &module, "--out", &client, "--check"])
-                .current_dir(env!("CARGO_MANIFEST_DIR"))
-                .output()
-                .unwrap();
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+fn client_has_a_method_for_each_command_and_query() {
+    let client = text(generate("ts", "kv", &[]).stdout);
+    let class = &client[client.find("export class Kv").unwrap()..];
+    insta::with_settings!({ omit_expression => true }, { insta::assert_snapshot!(class) });
+}
+
+#[test]
+fn check_accepts_only_the_client_of_the_module() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("client");
+    let out = file.to_str().unwrap();
+    for language in ["ts", "py"] {
+        for module in ["counter", "kv", "work-queue"] {
+            let check = || generate(language, module, &["--out", out, "--check"]);
+            // The file is missing, or has the previous client.
+            let outdated = check();
+            assert_eq!(outdated.status.code(), Some(1));
+            assert!(text(outdated.stderr).starts_with("error[client-outdated]"));
+            assert!(generate(language, module, &["--out", out]).status.success());
+            assert!(check().status.success(), "{language} {module}");
         }
     }
 }
 
 #[test]
 fn warning_names_the_wide_integers_and_the_flag_for_bigint() {
-    let generate = |flags: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["generate", "ts", "--module", "../modules/prebuilt/work-queue.wasm"]);
-        let output = command.args(flags).current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
-        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+    let run = |flags| {
+        let output = generate("ts", "work-queue", flags);
+        [output.stdout, output.stderr].map(text)
     };
-    let [client, warning] = generate(&[]);
+    let [client, warning] = run(&[]);
     assert!(client.contains("done(args: { job: number;"));
     assert!(warning.contains("--exact") && warning.contains("Command.done.job"), "{warning}");
-    let [client, warning] = generate(&["--exact"]);
+    let [client, warning] = run(&["--exact"]);
     assert!(client.contains("done(args: { job: bigint;"));
     assert_eq!(warning, "");
 }

@@ -5,6 +5,8 @@ use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use crate::generate::generate;
+
 /// Kills a process at the end of the test.
 struct Running(Child);
 
@@ -63,7 +65,7 @@ fn commands_of_the_documentation_work() {
         eprintln!("skipped: curl is not installed");
         return;
     }
-    let port = crate::ports::free_ports(23_000, 9);
+    let port = quorate_tests::free_ports();
     let mut dev = Command::new(env!("CARGO_BIN_EXE_quorate"));
     let dev = dev.args(["dev", "--client-port", &port.to_string()]).stdout(Stdio::piped());
     let mut dev = Running(dev.spawn().unwrap());
@@ -83,15 +85,14 @@ fn commands_of_the_documentation_work() {
         let printed: Vec<_> = printed.iter().map(|line| without_secret(line)).collect();
         assert_eq!(printed, output, "{command}");
     }
-    // The module of this cluster is the one in tests/clients.rs.
+    // The cluster gives the same client as the file of its module.
     for language in ["ts", "py"] {
-        let file = format!("tests/clients/kv.{language}");
         let generated = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(["generate", language, "--check", "--out", &file])
+            .args(["generate", language])
             .env("QUORATE_ENDPOINTS", format!("tcp://127.0.0.1:{port}"))
-            .current_dir(env!("CARGO_MANIFEST_DIR"))
             .output()
             .unwrap();
         assert!(generated.status.success(), "{generated:?}");
+        assert!(generated.stdout == generate(language, "kv", &[]).stdout, "{language}");
     }
 }

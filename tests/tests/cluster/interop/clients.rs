@@ -1,14 +1,14 @@
 //! Clients that `quorate generate` has written, in TypeScript and Python.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use quorate_tests::{Cluster, Settings};
+use quorate_tests::{Cluster, Profile, Settings, quorate_binary};
 
 use super::environment::Environment;
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/tests/clients");
+const PREBUILT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt");
 
 /// Programs with correct calls. In each, the marked line has a wrong field.
 const TYPESCRIPT: &str = r#"
@@ -52,9 +52,17 @@ for job in worker.requests():
 /// Checks a program beside the clients, and returns the messages. They are empty if all is correct.
 fn messages(program: &str, file: &str, checker: &dyn Fn(&Path) -> Command) -> String {
     let folder = tempfile::tempdir().unwrap();
-    for client in fs::read_dir(FOLDER).unwrap() {
-        let client: PathBuf = client.unwrap().path();
-        fs::copy(&client, folder.path().join(client.file_name().unwrap())).unwrap();
+    let (_, language) = file.rsplit_once('.').unwrap();
+    let quorate = quorate_binary(Profile::current()).unwrap();
+    for module in ["counter", "kv", "work-queue"] {
+        let client = format!("{}.{language}", module.replace('-', "_"));
+        let module = format!("{PREBUILT}/{module}.wasm");
+        let generated = Command::new(&quorate)
+            .args(["generate", language, "--module", &module, "--out", &client])
+            .current_dir(folder.path())
+            .output()
+            .unwrap();
+        assert!(generated.status.success(), "{generated:?}");
     }
     let file = folder.path().join(file);
     fs::write(&file, program).unwrap();
