@@ -1,4 +1,4 @@
-//! Help texts, errors and exit codes that need no cluster.
+//! Messages, errors and exit codes that need no cluster.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -33,62 +33,13 @@ macro_rules! golden {
     };
 }
 
+/// `src/command_line/manual_test.rs` checks the text of all commands.
 #[test]
-fn help() {
-    let mut shown = run(&["--help"]);
-    for command in [
-        &["serve"][..],
-        &["dev"],
-        &["new"],
-        &["module"],
-        &["module", "build"],
-        &["module", "check"],
-        &["module", "inspect"],
-        &["module", "run"],
-        &["module", "deploy"],
-        &["module", "list"],
-        &["module", "show"],
-        &["module", "rollback"],
-        &["module", "logs"],
-        &["call"],
-        &["query"],
-        &["stream"],
-        &["work"],
-        &["session"],
-        &["session", "list"],
-        &["session", "show"],
-        &["session", "new"],
-        &["session", "close"],
-        &["cluster"],
-        &["cluster", "status"],
-        &["cluster", "token"],
-        &["cluster", "remove"],
-        &["cluster", "lead"],
-        &["cluster", "drain"],
-        &["cluster", "hash"],
-        &["identity"],
-        &["identity", "new"],
-        &["identity", "client"],
-        &["identity", "operator"],
-        &["identity", "remove"],
-        &["identity", "renew"],
-        &["limits", "show"],
-        &["limits", "set"],
-        &["snapshot", "save"],
-        &["repair"],
-        &["repair", "skip"],
-        &["config"],
-        &["config", "check"],
-        &["config", "show"],
-        &["config", "default"],
-        &["doctor"],
-        &["explain"],
-        &["completion"],
-        &["version"],
-    ] {
-        shown += &run(&[command, &["--help"]].concat());
-    }
-    golden!(shown);
+fn help_is_a_result_and_no_error() {
+    let shown = run(&["module", "deploy", "--help"]);
+    assert!(shown.contains("\nUsage: quorate module deploy [OPTIONS] <FILE>\n"), "{shown}");
+    assert!(shown.contains("\nGlobal options:\n"), "{shown}");
+    assert!(!shown.contains("--- stderr") && shown.ends_with("--- exit 0\n\n"), "{shown}");
 }
 
 #[test]
