@@ -8,10 +8,13 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use quorate_core::state::Fault;
+use wasmparser::BinaryReader;
 
 use crate::{config, recursion};
 
@@ -45,6 +48,28 @@ pub struct CompilerProcess {
     arguments: Vec<OsString>,
     memory_bytes_max: u64,
     time_max: Duration,
+    /// The newest result of all clones, if they share it. It is locked during a compilation.
+    shared: Option<Arc<Mutex<Option<Compiled>>>>,
+}
+
+#[derive(Debug)]
+struct Compiled {
+    module: Vec<u8>,
+    code: Vec<u8>,
+}
+
+impl Compiled {
+    /// Returns true if `module` is the same, perhaps with one more custom section, such as its schema.
+    fn is_of(&self, module: &[u8]) -> bool {
+        match module.strip_prefix(&self.module[..]) {
+            Some([]) => true,
+            Some([0, section @ ..]) => {
+                let mut reader = BinaryReader::new(section, 0);
+                reader.read_var_u32().is_ok_and(|size| size as usize == reader.bytes_remaining())
+            }
+            _ => false,
+        }
+    }
 }
 
 impl CompilerProcess {
@@ -55,7 +80,15 @@ impl CompilerProcess {
             arguments: arguments.iter().map(OsString::from).collect(),
             memory_bytes_max: MEMORY_BYTES_MAX,
             time_max: TIME_MAX,
+            shared: None,
         }
+    }
+
+    /// Lets all clones share their newest result, so that the nodes of one process compile a module
+    /// only once.
+    #[must_use]
+    pub fn shared(self) -> Self {
+        Self { shared: Some(Arc::default()), ..self }
     }
 
     /// Lowers the limit on the memory of the process to `bytes`. A higher value changes nothing.
@@ -74,6 +107,17 @@ impl CompilerProcess {
         code: &[u8],
         is_needed: impl Fn() -> bool,
     ) -> Result<Vec<u8>, Fault> {
+        let Some(shared) = &self.shared else { return self.run(code, is_needed) };
+        let mut newest = shared.lock();
+        if let Some(compiled) = newest.as_ref().filter(|compiled| compiled.is_of(code)) {
+            return Ok(compiled.code.clone());
+        }
+        let compiled = self.run(code, is_needed)?;
+        *newest = Some(Compiled { module: code.to_vec(), code: compiled.clone() });
+        Ok(compiled)
+    }
+
+    fn run(&self, code: &[u8], is_needed: impl Fn() -> bool) -> Result<Vec<u8>, Fault> {
         let failed = |error: io::Error| {
             let program = self.program.display();
             Fault::new(format!("run the compiler {program}: {error}"))
@@ -166,6 +210,18 @@ mod tests {
         let failed = shell("echo too odd >&2; exit 3").compile(b"module", || true);
         let fault = failed.expect_err("it fails");
         assert_eq!(fault.message, "the compiler failed (exit status: 3): too odd");
+    }
+
+    #[test]
+    fn shared_compiler_runs_once_for_each_module() {
+        // Each process returns its id.
+        let compiler = shell("echo $$").shared();
+        let compile = |module: &[u8]| compiler.clone().compile(module, || true).expect("it runs");
+        let first = compile(b"module");
+        assert_eq!(compile(b"module"), first);
+        assert_eq!(compile(b"module\0\x02\x01s"), first, "a custom section changes no code");
+        assert_ne!(compile(b"module\0\x02\x01s\x0b\x01\0"), first);
+        assert_ne!(compile(b"another"), first);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Logs, panics and traps of modules, for their authors and for operators. Never replicated.
 
 use std::fmt::{self, Write as _};
+use std::io::Write as _;
 
 use quorate_core::context::OperationId;
 use quorate_core::module::{Export, ModuleHash, Trap};
@@ -144,6 +145,17 @@ pub(crate) fn printable(bytes: &[u8]) -> String {
     text
 }
 
+/// Returns a function of a module as its author wrote it, such as `bank::transfer`.
+pub(crate) fn function_name(index: u32, symbol: Option<&str>) -> String {
+    let Some(symbol) = symbol else { return format!("function {index}") };
+    // A short symbol can stand for a huge name. A full buffer ends the writing.
+    let mut buffer = [0; TEXT_BYTES_MAX + 1];
+    let mut free = &mut buffer[..];
+    let _ = write!(free, "{:#}", rustc_demangle::demangle(symbol));
+    let length = TEXT_BYTES_MAX + 1 - free.len();
+    printable(&buffer[..length])
+}
+
 /// Returns false for control characters, and for characters that reorder or hide text.
 fn is_harmless(character: char) -> bool {
     !character.is_control()
@@ -158,6 +170,14 @@ mod tests {
     #[test]
     fn control_characters_are_escaped() {
         assert_eq!(printable(b"a\x1b[31mred\nb\xff"), "a\\u{1b}[31mred\\u{a}b\u{fffd}");
+    }
+
+    #[test]
+    fn functions_have_the_names_of_their_source() {
+        let symbol = "_ZN4bank8transfer17h6edcd095b0d4b6b9E";
+        assert_eq!(function_name(7, Some(symbol)), "bank::transfer");
+        assert_eq!(function_name(7, Some("apply\n")), "apply\\u{a}");
+        assert_eq!(function_name(7, None), "function 7");
     }
 
     #[test]

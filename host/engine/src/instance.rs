@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 use wasmtime::{Memory, ModuleExport, Store, TypedFunc, WasmBacktrace, WasmParams, WasmResults};
 
 use crate::compiled_module::{CompiledModule, EXPORTS};
-use crate::diagnostics::{Diagnostic, DiagnosticOrigin, FuelUsage, printable};
+use crate::diagnostics::{Diagnostic, DiagnosticOrigin, FuelUsage, function_name};
 use crate::engine::PayloadKind;
 use crate::guest::{Guest, HostError};
 use crate::imports::checked_range;
@@ -304,7 +304,7 @@ fn decode_outcome(
             code: u32::from_le_bytes([*a, *b, *c, *d]),
             payload: copy(payload)?,
         }),
-        ([2, cursor @ ..], Export::Migrate | Export::MigrateDown) => {
+        ([2, cursor @ ..], Export::Migrate | Export::MigrateDown | Export::Prepare) => {
             Ok(ModuleReturn::NextStep(copy(cursor)?))
         }
         _ => Err(Trap::BadOutcome),
@@ -335,10 +335,7 @@ fn convert_trap(trap: wasmtime::Trap) -> Option<Trap> {
 }
 
 fn function_names(backtrace: &WasmBacktrace) -> Vec<String> {
-    let name = |frame: &wasmtime::FrameInfo| match frame.func_name() {
-        Some(name) => printable(name.as_bytes()),
-        None => format!("function {}", frame.func_index()),
-    };
+    let name = |frame: &wasmtime::FrameInfo| function_name(frame.func_index(), frame.func_name());
     let frames = backtrace.frames().iter();
     frames.filter(|frame| frame.func_name() != Some(WRAPPER_NAME)).map(name).collect()
 }

@@ -3,16 +3,18 @@
 use quorate_core::module::ModuleRejection;
 use wasmparser::{
     BlockType, CompositeInnerType, ConstExpr, DataKind, ElementItems, ElementKind, ExternalKind,
-    FuncType, FunctionBody, GlobalType, MemoryType, Operator, Parser, Payload, TableType, TypeRef,
+    FuncType, FunctionBody, GlobalType, KnownCustom, MemoryType, Name, NameSectionReader, Operator,
+    Parser, Payload, TableType, TypeRef,
 };
 
 use super::manifest::MANIFEST_SECTION;
 use super::reject;
+use crate::diagnostics::function_name;
 
 /// Size of a page of WebAssembly memory, in bytes.
 pub(super) const PAGE_BYTES: u64 = 64 << 10;
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct ParsedModule<'a> {
     pub(super) types: Vec<FuncType>,
     /// Module name, name and type.
@@ -30,13 +32,13 @@ pub(super) struct ParsedModule<'a> {
     pub(super) data: Vec<Segment>,
     pub(super) elements: Vec<Segment>,
     /// Size of the largest function, in bytes.
-    pub(super) body_bytes_max: usize,
+    pub(super) body_bytes: Maximum,
     /// Most locals of a function.
-    pub(super) locals_max: u32,
+    pub(super) locals: Maximum,
     /// Most targets of a `br_table`.
-    pub(super) branch_targets_max: u32,
+    pub(super) branch_targets: Maximum,
     /// Most joins of a function.
-    pub(super) joins_max: usize,
+    pub(super) function_joins: Maximum,
     /// Joins of all functions. At each block, the compiler may have to join the values of each
     /// local from several branches. So a function has about as many joins as locals times blocks.
     pub(super) joins: usize,
@@ -44,6 +46,24 @@ pub(super) struct ParsedModule<'a> {
     bodies: usize,
     /// Contents of the custom sections for the manifest.
     pub(super) manifests: Vec<&'a [u8]>,
+    /// The custom section `name`.
+    names: Option<NameSectionReader<'a>>,
+}
+
+/// The largest of a size among all functions.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Maximum {
+    pub(super) size: usize,
+    /// Index of the first function with this size.
+    pub(super) function: u32,
+}
+
+impl Maximum {
+    fn add(&mut self, size: usize, function: u32) {
+        if size > self.size {
+            *self = Self { size, function };
+        }
+    }
 }
 
 /// Segment of data or elements.
@@ -154,25 +174,33 @@ impl<'a> ParsedModule<'a> {
             Payload::CustomSection(section) if section.name() == MANIFEST_SECTION => {
                 self.manifests.push(section.data());
             }
+            Payload::CustomSection(section) => {
+                if let KnownCustom::Name(names) = section.as_known() {
+                    self.names = Some(names);
+                }
+            }
             _ => {}
         }
         Ok(())
     }
 
     fn read_body(&mut self, body: &FunctionBody<'_>) -> Result<(), wasmparser::Error> {
-        self.body_bytes_max = self.body_bytes_max.max(body.as_bytes().len());
+        let index = u32::try_from(self.imported_functions + self.bodies).unwrap_or(u32::MAX);
+        self.bodies += 1;
+        self.body_bytes.add(body.as_bytes().len(), index);
         let mut locals = 0_u32;
         for group in body.get_locals_reader()? {
             locals = locals.saturating_add(group?.0);
         }
-        self.locals_max = self.locals_max.max(locals);
+        self.locals.add(locals as usize, index);
         // Parameters are locals, too.
-        let locals = (locals as usize).saturating_add(self.parameters_of_next_body());
+        let parameters = self.function_type(index).map_or(0, |ty| ty.params().len());
+        let locals = (locals as usize).saturating_add(parameters);
         let mut joins = 0_usize;
         for operator in body.get_operators_reader()? {
             match operator? {
                 Operator::BrTable { targets } => {
-                    self.branch_targets_max = self.branch_targets_max.max(targets.len());
+                    self.branch_targets.add(targets.len() as usize, index);
                 }
                 Operator::Block { blockty }
                 | Operator::Loop { blockty }
@@ -182,15 +210,21 @@ impl<'a> ParsedModule<'a> {
                 _ => {}
             }
         }
-        self.joins_max = self.joins_max.max(joins);
+        self.function_joins.add(joins, index);
         self.joins = self.joins.saturating_add(joins);
         Ok(())
     }
 
-    fn parameters_of_next_body(&mut self) -> usize {
-        let index = u32::try_from(self.imported_functions + self.bodies).unwrap_or(u32::MAX);
-        self.bodies += 1;
-        self.function_type(index).map_or(0, |ty| ty.params().len())
+    /// Names a function in messages. The section with the names may be absent or damaged.
+    pub(super) fn function_name(&self, index: u32) -> String {
+        let mut parts = self.names.clone().into_iter().flatten().map_while(Result::ok);
+        let symbol = parts.find_map(|part| match part {
+            Name::Function(names) => {
+                names.into_iter().map_while(Result::ok).find(|name| name.index == index)
+            }
+            _ => None,
+        });
+        function_name(index, symbol.map(|symbol| symbol.name))
     }
 
     /// Returns the number of parameters and results of a block.

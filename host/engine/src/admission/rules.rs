@@ -3,7 +3,7 @@
 use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
 use wasmparser::{ExternalKind, FuncType, RefType, TypeRef, ValType};
 
-use super::parsed_module::{PAGE_BYTES, ParsedModule, Segment, SegmentOffset};
+use super::parsed_module::{Maximum, PAGE_BYTES, ParsedModule, Segment, SegmentOffset};
 use super::reject;
 use crate::compiled_module::{EXPORTS, INITIALIZE};
 use crate::config::{MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX};
@@ -71,6 +71,19 @@ pub(super) fn check_manifest(
 }
 
 fn check_sizes(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
+    for (kind, Maximum { size, function }, max) in [
+        ("bytes in one function", module.body_bytes, BODY_BYTES_MAX),
+        ("locals in one function", module.locals, LOCALS_MAX as usize),
+        ("targets of one br_table", module.branch_targets, BRANCH_TARGETS_MAX as usize),
+        ("locals times blocks in one function", module.function_joins, JOINS_MAX),
+    ] {
+        if size > max {
+            let name = module.function_name(function);
+            let detail =
+                format!("the module has {size} {kind}, {max} are allowed; split up `{name}`");
+            return Err(reject("module-limit", detail));
+        }
+    }
     let parameters =
         module.types.iter().map(|ty| ty.params().len().max(ty.results().len())).max().unwrap_or(0);
     for (kind, size, max) in [
@@ -81,14 +94,6 @@ fn check_sizes(module: &ParsedModule<'_>) -> Result<(), ModuleRejection> {
         ("exports", module.exports.len(), EXPORTS_MAX),
         ("data segments", module.data.len(), DATA_SEGMENTS_MAX),
         ("element segments", module.elements.len(), ELEMENT_SEGMENTS_MAX),
-        ("bytes in one function", module.body_bytes_max, BODY_BYTES_MAX),
-        ("locals in one function", module.locals_max as usize, LOCALS_MAX as usize),
-        (
-            "targets of one br_table",
-            module.branch_targets_max as usize,
-            BRANCH_TARGETS_MAX as usize,
-        ),
-        ("locals times blocks in one function", module.joins_max, JOINS_MAX),
         ("locals times blocks in all functions", module.joins, JOINS_TOTAL_MAX),
     ] {
         if size > max {

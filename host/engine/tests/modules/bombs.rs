@@ -27,6 +27,8 @@ fn locals_times_blocks_are_limited() {
     let taken = format!("(block {values} {})", "(drop)".repeat(100));
     let body = format!("{} {taken}", "(i32.const 1)".repeat(100)).repeat(656);
     rejected(&with(&format!("(func {body})")), "module-limit", "locals times blocks");
+    let named = format!("(func $_ZN4bank5apply17h6edcd095b0d4b6b9E {body})");
+    rejected(&with(&named), "module-limit", "split up `bank::apply`");
     let body = "(block)".repeat(656);
     rejected(&with(&format!("(func {values} {body})")), "module-limit", "locals times blocks");
     let many = nested(200, 320).repeat(33);
