@@ -79,19 +79,30 @@ function openModules(main, cluster) {
     if (!file.files[0]) throw new Error("choose a file first");
     return file.files[0];
   };
-  /** Activates a module as soon as all nodes have compiled it, unless `expected` was replaced since. */
-  const activate = async (hash, expected) => {
+  /** Repeats a request until all nodes have compiled the module. It fails if `expected` was replaced. */
+  const whenCompiled = async (hash, action, expected) => {
     const end = performance.now() + COMPILE_MS;
     for (;;) {
       try {
-        const request = { expected, "wait-ms": 1000 };
-        const done = await postToNode(leaderOf(cluster), `/v1/modules/${hash}/activate`, request);
-        return show(fields(done));
+        return await postToNode(leaderOf(cluster), `/v1/modules/${hash}/${action}`, { expected, "wait-ms": 1000 });
       } catch (error) {
         if (error.code !== "module-not-ready" || performance.now() > end) throw error;
         show(create("p", { class: "empty" }, error.message));
       }
     }
+  };
+  /** Asks before it activates a module that breaks clients, or that cannot read the data. */
+  const activate = async (hash, expected) => {
+    const { changes, data } = await whenCompiled(hash, "check", expected).catch((error) => {
+      if (error.code !== "not-found") throw error;
+      return { changes: [], data: { error: "the leader is too old for this check" } };
+    });
+    const problems = changes.filter(({ impact }) => impact === "breaks").map(({ place, text }) => `Clients: ${place} ${text}`);
+    if (data?.error) problems.push(`Data: ${data.error}`);
+    if (problems.length > 0 && !confirm(`${problems.join("\n")}\n\nActivate the module anyway?`)) {
+      return show(create("p", { class: "empty" }, "Nothing was changed."));
+    }
+    return show(fields(await whenCompiled(hash, "activate", expected)));
   };
   const tryOut = async () => {
     const code = chosen();

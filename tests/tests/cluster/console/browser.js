@@ -19,6 +19,7 @@ async function usePages(page) {
   await open("Call");
   await page.getByRole("radio", { name: "Command" }).check();
   await page.getByLabel("command", { exact: true }).selectOption("set");
+  await page.getByText('Returns "done"').waitFor();
   await page.getByRole("textbox", { name: /^key / }).fill("a");
   await page.getByRole("textbox", { name: /^value / }).fill("<b>1</b>");
   await page.getByRole("button", { name: "Send" }).click();
