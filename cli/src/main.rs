@@ -10,6 +10,7 @@ mod error;
 mod exit_code;
 mod keys;
 mod local_node;
+mod module_crate;
 mod module_file;
 mod options;
 mod payload;

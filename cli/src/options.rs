@@ -9,7 +9,7 @@ use humantime_serde::re::humantime;
 use quorate_node::config::Endpoint;
 
 /// Options of every command. Users may write them before or after the command.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct GlobalArgs {
     /// Client endpoints of the nodes; one node that answers is enough

@@ -37,6 +37,15 @@ pub enum Precision {
     Exact,
 }
 
+impl Precision {
+    /// Returns the precision of a generated client. `None` if `source` is another file.
+    pub fn of_client(source: &str) -> Option<Self> {
+        // A formatter may have put lines before the heading.
+        let command = source.lines().take(5).find_map(|it| it.split_once("`quorate generate "))?.1;
+        Some(if command.contains(" --exact`") { Self::Exact } else { Self::Loose })
+    }
+}
+
 impl Schema {
     /// Returns the source of a typed client.
     ///

@@ -41,7 +41,9 @@ impl Schema {
                 if let Some(result) = results.and_then(|it| self.result_of(&operation, it)) {
                     set(&mut named, place, &result.variant.schema);
                 }
-                if let Some(result) = results.and(self.document["results"][body].get(name)) {
+                if let Some(result) =
+                    self.document["results"][body].get(name).filter(|_| results.is_some())
+                {
                     set(&mut named, place, result);
                 }
                 set(&mut named, BODY, &operation.variant.schema["properties"][name]);

@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use quorate_node::admin::{
-    ActivatedModuleInfo, ActivationOptions, ClosedSession, ConversionRequest, ConversionResponse,
-    Done, Drain, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus, ModuleLines,
-    ModuleOverview, NewMember, SessionInfo, SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
+    ActivatedModuleInfo, ActivationOptions, CheckReport, ClosedSession, ConversionRequest,
+    ConversionResponse, Done, Drain, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus,
+    ModuleLines, ModuleOverview, NewMember, SessionInfo, SessionPage, SnapshotInfo, Status,
+    UploadedModuleInfo,
 };
 use quorate_node::compat::VIEW_PATH;
 use quorate_node::modules::{DryRunReport, Mode};
@@ -132,6 +133,15 @@ impl AdminClient {
         let path =
             format!("/v1/modules/dry-run?mode={mode}&argument-bytes={bytes}&wait-ms={wait_ms}");
         from_json(&self.request(Method::POST, &path, [code, argument].concat().into()).await?)
+    }
+
+    pub(crate) async fn check_module(
+        &self,
+        hash: &str,
+        options: &ActivationOptions,
+        checks_data: bool,
+    ) -> Result<CheckReport> {
+        self.post(&format!("/v1/modules/{hash}/check?data={checks_data}"), options).await
     }
 
     pub(crate) async fn activate_module(

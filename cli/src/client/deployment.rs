@@ -1,27 +1,29 @@
-//! The steps that `deploy` and `rollback` share: check clients, upload, activate, wait for the nodes.
+//! The steps that `deploy` and `rollback` share: upload, check, activate, wait for the nodes.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
 use futures::future::join_all;
-use quorate_core::stored_modules::chunks;
+use quorate_core::stored_modules::{chunks, hash_of};
 use quorate_node::admin::{
-    ActivatedModuleInfo, ActivationOptions, ActivationOutcome, MemberInfo, ModuleOverview,
+    ActivationOptions, ActivationOutcome, CheckReport, DataCheckReport, MemberInfo, ModuleOverview,
     UploadedModuleInfo,
 };
 use quorate_node::modules::Mode;
-use quorate_schema::{Impact, Schema};
+use quorate_schema::{Change, Impact, Interface, Schema};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::client::admin_api::AdminClient;
+use crate::client::http::RequestError;
 use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::{GlobalArgs, parse_timeout};
 use crate::payload::read_module_argument;
-use crate::terminal::output::{print_result, short_hash};
+use crate::terminal::escape::one_line;
+use crate::terminal::output::short_hash;
 use crate::terminal::progress::Progress;
 
 /// Time for which one request waits for the nodes to compile the module. Between two requests, the
@@ -29,6 +31,8 @@ use crate::terminal::progress::Progress;
 const READY_POLL: Duration = Duration::from_secs(1);
 /// Pause between two looks at the progress of an upload or of the nodes.
 const POLL_PAUSE: Duration = Duration::from_millis(200);
+/// The first of these pauses for the nodes, which are usually quick. It doubles.
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
 /// Time for a node to tell how far it is.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -47,12 +51,14 @@ pub(crate) struct ActivationArgs {
     /// Activate the module even if clients of the active one do not work with it
     #[arg(long)]
     pub(crate) break_clients: bool,
+    /// Activate the module even if it cannot read the stored data
+    #[arg(long)]
+    pub(crate) skip_data_check: bool,
 }
 
 /// A deploy or rollback that is under way.
 pub(crate) struct Deployment<'a> {
     args: &'a ActivationArgs,
-    options: &'a GlobalArgs,
     deadline: Instant,
     /// Argument for the migration or `quorate_init`.
     pub(crate) argument: Vec<u8>,
@@ -65,7 +71,7 @@ impl<'a> Deployment<'a> {
         let argument = read_module_argument(args.argument.as_deref())?;
         let deadline = Instant::now() + options.timeout + args.wait;
         let leader = LeaderClient::new(options, deadline);
-        Ok(Self { args, options, deadline, argument, leader, progress: Progress::new(options) })
+        Ok(Self { args, deadline, argument, leader, progress: Progress::new(options) })
     }
 
     pub(crate) async fn overview(&mut self) -> Result<ModuleOverview> {
@@ -73,7 +79,7 @@ impl<'a> Deployment<'a> {
     }
 
     /// Gets the schema of a stored module, if it has one.
-    pub(crate) async fn schema(&mut self, hash: &str) -> Result<Option<Schema>> {
+    async fn schema(&mut self, hash: &str) -> Result<Option<Schema>> {
         let get = async |admin: AdminClient| admin.module_schema(Some(hash)).await;
         match self.leader.request(UnconfirmedPolicy::Retry, get).await {
             Ok(json) => Schema::parse(&json)
@@ -84,37 +90,72 @@ impl<'a> Deployment<'a> {
         }
     }
 
-    /// Refuses a module that would break the clients of the active one, unless the user allows it.
-    /// A module with another name is another service, with clients of its own.
-    pub(crate) async fn check_clients(&mut self, active: Option<&str>, new: &Schema) -> Result<()> {
-        let Some(active) = active else { return Ok(()) };
-        let Some(old) = self.schema(active).await?.filter(|old| old.name == new.name) else {
-            return Ok(());
+    /// Uploads and activates a module. `expected` is as for [`Deployment::activate`].
+    pub(crate) async fn deploy(
+        mut self,
+        code: &Bytes,
+        mode: Mode,
+        expected: Option<String>,
+    ) -> Result<DeployOutput> {
+        let hash = hash_of(code).to_string();
+        let uploaded = self.upload(code, &hash).await?;
+        let output = DeployOutput {
+            name: uploaded.name,
+            version: uploaded.version,
+            state_version: uploaded.state_version,
+            hash,
+            chunks_sent: Some(uploaded.stored),
+            ..DeployOutput::default()
         };
-        let changes = {
-            let interface = |schema| quorate_schema::Interface {
-                codec: "json",
-                schema: Some(schema),
-                converter: None,
+        self.activate(mode, expected, output).await
+    }
+
+    /// Refuses a module that would break the clients of the active one, or that cannot read the data,
+    /// unless the user allows it. Returns the changes for clients.
+    async fn check(
+        &mut self,
+        module: &DeployOutput,
+        request: &ActivationOptions,
+        deadline: Instant,
+    ) -> Result<Vec<Change>> {
+        let checks_data = !self.args.skip_data_check;
+        let check = async |admin: AdminClient, request: &ActivationOptions| {
+            admin.check_module(&module.hash, request, checks_data).await
+        };
+        let CheckReport { changes, data } =
+            match self.when_ready(request, deadline, UnconfirmedPolicy::Retry, check).await {
+                Err(error) if error.slug() == Slug::NodeTooOld => {
+                    self.compare_schemas(request.expected.as_deref(), &module.hash).await?
+                }
+                report => report?,
             };
-            interface(&old).changes_to(&interface(new))
+        let name = format!("{} {}", module.name, module.version);
+        let clients = judge_clients(&name, &changes, self.args.break_clients);
+        match (clients, data.map_or(Ok(()), |data| judge_data(&name, &data))) {
+            (Err(clients), Err(data)) => Err(clients.and(data)),
+            (clients, data) => clients.and(data).map(|()| changes),
+        }
+    }
+
+    /// Does the part of the check that is possible with a leader of an older release.
+    async fn compare_schemas(&mut self, active: Option<&str>, hash: &str) -> Result<CheckReport> {
+        let Some(active) = active.filter(|active| *active != hash) else {
+            return Ok(CheckReport::default());
         };
-        let lines: Vec<String> = changes.iter().map(|change| format!("  {change}")).collect();
-        let text =
-            format!("{} {} changes what clients see\n{}", new.name, new.version, lines.join("\n"));
-        let is_breaking = changes.iter().any(|change| change.impact == Impact::Breaks);
-        if is_breaking && !self.args.break_clients {
-            return Err(CliError::new(Exit::REFUSED, Slug::BreaksClients, text)
-                .hint("deploy it anyway with --break-clients"));
-        }
-        if !changes.is_empty() {
-            tracing::info!("{text}");
-        }
-        Ok(())
+        eprintln!(
+            "warning: the leader is too old to check the data and binary codecs; --dry-run checks the data"
+        );
+        let schemas = self.schema(active).await?.zip(self.schema(hash).await?);
+        let changes = schemas.filter(|(old, new)| old.name == new.name).map(|(old, new)| {
+            let interface =
+                |schema| Interface { codec: "json", schema: Some(schema), converter: None };
+            interface(&old).changes_to(&interface(&new))
+        });
+        Ok(CheckReport { changes: changes.unwrap_or_default(), data: None })
     }
 
     /// Uploads a module. The leader skips chunks that are stored already.
-    pub(crate) async fn upload(&mut self, code: &Bytes, hash: &str) -> Result<UploadedModuleInfo> {
+    async fn upload(&mut self, code: &Bytes, hash: &str) -> Result<UploadedModuleInfo> {
         let progress = &self.progress;
         progress.begin(chunks(code).len() as u64, "uploading the module");
         let upload = async |admin: AdminClient| {
@@ -128,15 +169,15 @@ impl<'a> Deployment<'a> {
         uploaded
     }
 
-    /// Activates the module of `output`, waits until all nodes have applied that, and prints the
-    /// result. `expected` is the module that was active at the start: if another one has become
-    /// active since, the leader refuses.
+    /// Checks and activates the module of `output`, and waits until all nodes have applied that.
+    /// `expected` is the module that was active at the start: if another one has become active since,
+    /// the leader refuses.
     pub(crate) async fn activate(
         mut self,
         mode: Mode,
         expected: Option<String>,
         mut output: DeployOutput,
-    ) -> Result {
+    ) -> Result<DeployOutput> {
         let request = ActivationOptions {
             mode,
             expected,
@@ -144,37 +185,45 @@ impl<'a> Deployment<'a> {
             argument: (!self.argument.is_empty()).then(|| hex::encode(&self.argument)),
             ..ActivationOptions::default()
         };
-        let activated = self.activate_when_ready(&output.hash, request).await?;
-        output.outcome = activated.outcome;
-        output.index = activated.index.to_string();
-        output.nodes = self.wait_for_nodes(activated.index, &output).await?;
-        print_result(&output, DeployOutput::text, self.options)
-    }
-
-    async fn activate_when_ready(
-        &mut self,
-        hash: &str,
-        mut request: ActivationOptions,
-    ) -> Result<ActivatedModuleInfo> {
+        let deadline = Instant::now() + self.args.wait;
+        output.changes = self.check(&output, &request, deadline).await?;
         let unconfirmed = UnconfirmedPolicy::RetryThenUnknown(
             "check with `quorate module list`; running the command again does no harm",
         );
-        let deadline = Instant::now() + self.args.wait;
+        let activate = async |admin: AdminClient, request: &ActivationOptions| {
+            admin.activate_module(&output.hash, request).await
+        };
+        let activated = self.when_ready(&request, deadline, unconfirmed, activate).await?;
+        output.outcome = activated.outcome;
+        output.index = activated.index.to_string();
+        output.nodes = self.wait_for_nodes(activated.index, &output).await?;
+        Ok(output)
+    }
+
+    /// Repeats a request until the nodes have compiled the module, or until `deadline`.
+    async fn when_ready<T>(
+        &mut self,
+        request: &ActivationOptions,
+        deadline: Instant,
+        unconfirmed: UnconfirmedPolicy,
+        send: impl AsyncFn(AdminClient, &ActivationOptions) -> Result<T, RequestError>,
+    ) -> Result<T> {
+        let mut request = request.clone();
         self.progress.begin(0, "waiting for the nodes to compile it");
-        let activated = loop {
+        let answer = loop {
             let left = deadline.saturating_duration_since(Instant::now());
             request.wait_on = left > READY_POLL;
             request.wait_ms = left.min(READY_POLL).as_millis() as u64;
-            let activate = async |admin: AdminClient| admin.activate_module(hash, &request).await;
-            match self.leader.request(unconfirmed, activate).await {
+            match self.leader.request(unconfirmed, async |admin| send(admin, &request).await).await
+            {
                 Err(error) if error.slug() == Slug::ModuleNotReady && Instant::now() < deadline => {
                     self.progress.set_message(error.message().replace('\n', " "));
                 }
-                activated => break activated,
+                answer => break answer,
             }
         };
         self.progress.end();
-        activated
+        answer
     }
 
     /// Waits until every member has applied the log entry `index`, or with `--force` a majority. Returns
@@ -183,6 +232,7 @@ impl<'a> Deployment<'a> {
         let get = async |admin: AdminClient| admin.status().await;
         let mut newest = self.leader.request(UnconfirmedPolicy::Retry, get).await?;
         self.progress.begin(newest.members.len() as u64, "waiting for the nodes to apply it");
+        let mut pause = FIRST_PAUSE;
         loop {
             let members = newest.members.clone();
             let deadline = Instant::now() + STATUS_TIMEOUT;
@@ -221,9 +271,47 @@ impl<'a> Deployment<'a> {
                 return Err(CliError::new(Exit::UNHEALTHY, Slug::ModuleNotEverywhere, text)
                     .hint("these nodes follow by themselves; do not deploy again"));
             }
-            sleep(POLL_PAUSE).await;
+            sleep(pause).await;
+            pause = (2 * pause).min(POLL_PAUSE);
         }
     }
+}
+
+fn judge_clients(module: &str, changes: &[Change], may_break: bool) -> Result<()> {
+    let lines = changes.iter().map(|change| format!("\n  {}", one_line(&change.to_string())));
+    let text = format!("{module} changes what clients see{}", lines.collect::<String>());
+    if !may_break && changes.iter().any(|change| change.impact == Impact::Breaks) {
+        return Err(CliError::new(Exit::REFUSED, Slug::BreaksClients, text)
+            .hint("deploy it anyway with --break-clients"));
+    }
+    if !changes.is_empty() {
+        tracing::info!("{text}");
+    }
+    Ok(())
+}
+
+fn judge_data(module: &str, check: &DataCheckReport) -> Result<()> {
+    if let Some(error) = &check.error {
+        let text = format!("{module} cannot read the data: {}", one_line(error));
+        return Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text).hint(
+            "give new fields #[serde(default)], or increase the state version and convert all values\n\
+             in a migration; or deploy it anyway with --skip-data-check",
+        ));
+    }
+    if !check.complete {
+        let checked = match check.values {
+            0 => "the data was not checked, because the migration takes too long".to_owned(),
+            values => format!("only {values} of the stored values were checked"),
+        };
+        eprintln!("warning: {checked}; `quorate module deploy --dry-run` takes more time for it");
+    }
+    if !check.unlisted.is_empty() {
+        let names = one_line(&check.unlisted.join(", "));
+        eprintln!(
+            "warning: {module} does not list these collections, which were not checked: {names}"
+        );
+    }
+    Ok(())
 }
 
 /// Shows the number of stored chunks. Never returns.
@@ -254,10 +342,17 @@ pub(crate) struct DeployOutput {
     pub(crate) chunks_sent: Option<u32>,
     /// Nodes that have applied the activation.
     pub(crate) nodes: Vec<String>,
+    #[serde(skip)]
+    pub(crate) changes: Vec<Change>,
 }
 
 impl DeployOutput {
-    fn text(&self) -> String {
+    /// Returns false if the module was active before.
+    pub(crate) fn is_new(&self) -> bool {
+        self.outcome == ActivationOutcome::Activated
+    }
+
+    pub(crate) fn text(&self) -> String {
         let Self { name, version, state_version, index, .. } = self;
         let hash = short_hash(&self.hash);
         let module = format!("{name} {version} ({hash}, state version {state_version})");

@@ -167,6 +167,8 @@ pub(crate) async fn call_error(
     match error {
         CallError::Rejected { rejection: CallRejection::Application { code, payload }, .. } => {
             let json = converter.to_json(PayloadKind::Error, &payload, None, deadline).await;
+            let named = serde_json::from_slice::<NamedError>(&payload).ok();
+            let named = named.map(|NamedError { error, fields }| format!(" ({error} {fields})"));
             let message = match json {
                 // Usually a text.
                 Ok(json) => {
@@ -174,7 +176,8 @@ pub(crate) async fn call_error(
                 }
                 Err(_) => text_or_hex(payload),
             };
-            let text = format!("the module returned error {code}: {message}");
+            let text =
+                format!("the module returned error {code}: {message}{}", named.unwrap_or_default());
             CliError::new(Exit::REFUSED, Slug::ApplicationError, text)
                 .hint("the command changed nothing")
         }
@@ -251,4 +254,11 @@ fn connect_error(error: &ConnectError, topology: &DiscoveredTopology) -> CliErro
         | ConnectError::InvalidTimeout { .. } => CliError::input(error.to_string()),
         _ => CliError::new(Exit::REFUSED, Slug::SessionEnded, error.to_string()),
     }
+}
+
+/// The payload of a module's error with a name (docs/module-abi.md).
+#[derive(serde::Deserialize)]
+struct NamedError {
+    error: String,
+    fields: Box<serde_json::value::RawValue>,
 }

@@ -1,7 +1,15 @@
 //! `quorate dev`: runs a whole cluster in one process, for development.
 
+mod clients;
+mod module_log;
+mod question;
+mod rust_project;
+mod sources;
+mod watch;
+
 use std::collections::BTreeMap;
 use std::fs;
+use std::future::pending;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -11,20 +19,30 @@ use quorate_node::Node;
 use quorate_node::config::{BindAddress, Config, Endpoint, ModuleSource, Peers};
 use quorate_raft::network::tls::node_name;
 
+use self::rust_project::RustProject;
+use self::watch::Watch;
+use crate::client::identity;
 use crate::error::{CliError, Result};
 use crate::exit_code::Exit;
 use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR};
 use crate::local_node::errors::{node_error, start_error};
 use crate::local_node::runtime::{compiler, driver, run_nodes};
+use crate::module_crate::CrateArgs;
+use crate::module_file::admission::engine;
 use crate::options::GlobalArgs;
-use crate::terminal::output::{log_to_stderr, print};
+use crate::terminal::output::{log_to_stderr_with, print};
 use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
 Prints the HTTP address, the client endpoints, and `ready` when the cluster accepts commands.
 
+With --watch, run it in the directory of a module. Each saved file is then built and deployed over
+the data, and the clients that Cargo.toml names are generated again (docs/typed-clients.md). If the
+data does not fit the new code, the command offers to start empty; --yes accepts that in advance.
+
 Examples:
   quorate dev
+  quorate dev --watch
   quorate dev --nodes 1 --module ./mine.wasm
   quorate dev --client-port 7500 --data-dir ./data";
 
@@ -34,6 +52,7 @@ const KEYS: &str = "keys";
 const HTTP_PORT_OFFSET: u16 = 50;
 
 #[derive(Debug, Args)]
+#[cfg_attr(test, derive(Default))]
 pub(crate) struct DevArgs {
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -51,10 +70,20 @@ pub(crate) struct DevArgs {
     /// Encrypt all connections, and print where the keys are
     #[arg(long)]
     pub(crate) secure: bool,
+    /// Build and deploy the module in this directory whenever a file is saved, and show its log
+    #[arg(long)]
+    pub(crate) watch: bool,
+    /// Crate to watch, if the directory is a workspace
+    #[arg(long, value_name = "NAME", requires = "watch")]
+    pub(crate) package: Option<String>,
+    /// With --watch: do not download a compiler or crates
+    #[arg(long, requires = "watch")]
+    pub(crate) offline: bool,
 }
 
 pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
-    log_to_stderr(options);
+    // The loop prints the module's log itself, and not once for each node.
+    log_to_stderr_with(options, if args.watch { "guest=off" } else { "" });
     if let Some(ModuleSource::File(module)) = &args.module {
         // Otherwise, each node would report the same error.
         let readable = fs::File::open(module);
@@ -79,7 +108,7 @@ pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
         })?;
         make_keys(&data.join(KEYS), args.nodes)?;
     }
-    run_nodes(cluster(args, data))
+    run_nodes(cluster(args, data, options))
 }
 
 /// Makes the keys of the nodes and of an operator, unless an earlier run has made them.
@@ -92,14 +121,22 @@ fn make_keys(folder: &Path, nodes: u16) -> Result<()> {
     (1..=nodes).try_for_each(|id| keys.add_node(u64::from(id), "127.0.0.1", None).map(drop))
 }
 
-async fn cluster(args: &DevArgs, data: &Path) -> Result {
+async fn cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
     let mut signals = Signals::new()?;
+    let compiler = compiler().shared();
+    let mut project = None;
+    if args.watch {
+        let module =
+            CrateArgs { dir: ".".into(), package: args.package.clone(), offline: args.offline };
+        let engine = engine()?.with_compiler(compiler.clone());
+        project = Some(RustProject::new(module, engine, options.is_colored())?);
+    }
     let mut nodes = Vec::new();
     let kept_data = args.data_dir.as_deref();
     for id in 1..=args.nodes {
         let config = config(args, id, data);
         let node_data = kept_data.map(|data| node_directory(data, id));
-        match Node::start(config, driver()?, Some(compiler())).await {
+        match Node::start(config, driver()?, Some(compiler.clone())).await {
             Ok(node) => nodes.push(node),
             Err(error) => {
                 shut_down(nodes, kept_data).await?;
@@ -114,23 +151,30 @@ async fn cluster(args: &DevArgs, data: &Path) -> Result {
     for node in &nodes {
         print(&format!("client tcp://{}", node.client_address()))?;
     }
-    if args.secure {
-        let operator = data.join(KEYS).join(FIRST_OPERATOR);
+    let operator = args.secure.then(|| data.join(KEYS).join(FIRST_OPERATOR));
+    if let Some(operator) = &operator {
         print(&format!("export QUORATE_IDENTITY={}", operator.display()))?;
     }
-    tokio::select! {
-        _ = signals.next() => {}
-        _ = select_all(nodes.iter().map(Node::failed)) => {}
-        _ = join_all(nodes.iter().map(Node::ready)) => {
+    let work = async {
+        let Some(project) = project else {
+            join_all(nodes.iter().map(Node::ready)).await;
             print("ready")?;
-            tokio::select! {
-                _ = signals.next() => {}
-                _ = select_all(nodes.iter().map(Node::failed)) => {}
-            }
-        }
-    }
+            return pending().await;
+        };
+        let endpoints = nodes.iter().map(|node| node.client_address().into()).collect();
+        let options = GlobalArgs { endpoints, identity: operator, ..options.clone() };
+        identity::load(&options)?;
+        Watch::run(project, &nodes, args, &options).await
+    };
+    let result = tokio::select! {
+        // Ctrl-C also ends the compiler, whose failure is then of no interest.
+        biased;
+        _ = signals.next() => Ok(()),
+        _ = select_all(nodes.iter().map(Node::failed)) => Ok(()),
+        result = work => result,
+    };
     shut_down(nodes, kept_data).await?;
-    Ok(Exit::OK)
+    result.map(|()| Exit::OK)
 }
 
 /// Stops all nodes. Returns the error of the first one that has failed.
@@ -180,7 +224,7 @@ mod tests {
     #[test]
     fn ports_do_not_overlap() {
         for (nodes, client_port) in [(1, 7400), (3, 7400), (9, 65477)] {
-            let args = DevArgs { nodes, client_port, data_dir: None, module: None, secure: false };
+            let args = DevArgs { nodes, client_port, ..DevArgs::default() };
             let mut ports = Vec::new();
             for id in 1..=nodes {
                 let config = config(&args, id, Path::new("data"));

@@ -15,7 +15,6 @@ pub(crate) mod show;
 
 use clap::Subcommand;
 
-use self::build::ModuleBuildArgs;
 use self::check::ModuleCheckArgs;
 use self::deploy::ModuleDeployArgs;
 use self::inspect::ModuleInspectArgs;
@@ -26,13 +25,14 @@ use self::schema::ModuleSchemaArgs;
 use self::show::ModuleShowArgs;
 use crate::client::online;
 use crate::error::Result;
+use crate::module_crate::CrateArgs;
 use crate::options::GlobalArgs;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ModuleCommand {
     /// Build a module, and check it as a node does
     #[command(after_help = build::HELP)]
-    Build(ModuleBuildArgs),
+    Build(CrateArgs),
     /// Check modules as a node does, and run their init function
     #[command(after_help = check::HELP)]
     Check(ModuleCheckArgs),

@@ -4,9 +4,10 @@
 use std::fmt::Display;
 use std::path::Path;
 
-use quorate_core::module::{Manifest, ModuleHash, ModuleRejection};
+use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, ModuleRejection};
 use quorate_core::records::NotActivated;
 use quorate_core::stored_modules::hash_of;
+use quorate_engine::{Config, Engine};
 use quorate_sim::{Checks, Sim, StartError};
 use serde::Serialize;
 
@@ -25,6 +26,19 @@ pub(crate) struct AdmittedModule {
     pub(crate) init_fuel: u64,
     /// Number of keys that `quorate_init` wrote.
     pub(crate) init_keys: usize,
+}
+
+/// Returns an engine that compiles in this process.
+pub(crate) fn engine() -> Result<Engine> {
+    Engine::new(Config::default()).map_err(|fault| CliError::host(fault.message))
+}
+
+/// Checks only the rules of admission, which needs no compilation.
+pub(crate) fn check_rules(engine: &Engine, file: &Path, code: &[u8]) -> Result<()> {
+    let verdict = engine.check(code, &ModuleLimits::default());
+    verdict
+        .map(drop)
+        .map_err(|why| rejected(why.code, format!("{}: {}", file.display(), why.detail)))
 }
 
 /// Checks the module `code`. Error messages contain the name of its file.
@@ -84,6 +98,10 @@ pub(crate) fn hint(code: &str) -> &'static str {
         "module-import" => {
             "a module can import only functions of Quorate, which has no clock, random numbers or\n\
              files; build it for wasm32-unknown-unknown, without WASI"
+        }
+        "module-limit" => {
+            "in Rust, move parts of a large function into functions with #[inline(never)], and build\n\
+             with `opt-level` 3 or \"s\"; docs/module-abi.md lists the limits"
         }
         "module-feature" => "build it without `-C target-feature`",
         "module-component" | "module-text" | "module-not-wasm" | "module-truncated"

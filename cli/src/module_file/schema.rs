@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use quorate_core::context::CallContext;
-use quorate_core::module::{Export, ModuleLimits, ModuleReturn};
+use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _};
 use quorate_core::state::Fault;
 use quorate_core::stored_modules::hash_of;
-use quorate_engine::{Config, Engine};
+use quorate_engine::Engine;
 use quorate_schema::Schema;
 
 use super::admission::rejected;
@@ -40,11 +40,10 @@ pub(crate) fn append(file: &Path, code: &[u8], schema: &[u8]) -> Result<Vec<u8>>
 }
 
 /// Returns the schema from a module that was built with the feature `schema` of quorate-guest.
-pub(crate) fn ask_module(file: &Path, code: &[u8]) -> Result<Vec<u8>> {
+pub(crate) fn ask_module(engine: &Engine, file: &Path, code: &[u8]) -> Result<Vec<u8>> {
     let failed = |fault: Fault| CliError::host(format!("cannot read the schema: {fault}"));
     let limits = ModuleLimits::default();
     let hash = hash_of(code);
-    let engine = Engine::new(Config::default()).map_err(failed)?;
     if let Err(why) = engine.load(hash, code, &limits).map_err(failed)? {
         return Err(rejected(why.code, format!("{}: {}", file.display(), why.detail)));
     }

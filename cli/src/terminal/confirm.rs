@@ -28,7 +28,7 @@ pub(crate) fn confirm(action: &str, options: &GlobalArgs) -> Result<()> {
     }
 }
 
-fn is_yes(mut answer: impl BufRead) -> bool {
+pub(crate) fn is_yes(mut answer: impl BufRead) -> bool {
     let mut line = String::new();
     answer.read_line(&mut line).is_ok()
         && matches!(line.trim().to_ascii_lowercase().as_str(), "y" | "yes")

@@ -66,6 +66,11 @@ pub(crate) fn format_table(header: &[&str], rows: impl IntoIterator<Item = Vec<S
 
 /// Writes the log of this process to standard error: warnings, or more with `-v`.
 pub(crate) fn log_to_stderr(options: &GlobalArgs) {
+    log_to_stderr_with(options, "");
+}
+
+/// Like [`log_to_stderr`], with further `directives` of [`EnvFilter`].
+pub(crate) fn log_to_stderr_with(options: &GlobalArgs, directives: &str) {
     let filter = match options.verbose {
         // When the nodes of `quorate dev` stop, openraft logs errors about each other's absence.
         0 => "warn,openraft=off,quorate_gateway::genesis=info",
@@ -74,7 +79,7 @@ pub(crate) fn log_to_stderr(options: &GlobalArgs) {
     };
     // Fails if this process has a subscriber already, which then stays.
     let _ = tracing_subscriber::fmt()
-        .with_env_filter(EnvFilter::new(filter))
+        .with_env_filter(EnvFilter::new(format!("{filter},{directives}").trim_end_matches(',')))
         .with_ansi(options.is_colored())
         .with_writer(io::stderr)
         .try_init();

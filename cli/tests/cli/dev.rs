@@ -6,6 +6,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_tests::free_ports;
+use quorate_tests::tally::Tally;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -176,4 +177,31 @@ fn empty_variables_count_as_unset() {
     quorate.arg("version").env("QUORATE_ENDPOINTS", "").env("QUORATE_IDENTITY", "");
     let output = quorate.output().unwrap();
     assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn deploy_refuses_a_module_that_cannot_read_the_data() {
+    let dev = start(1);
+    let directory = tempfile::tempdir().unwrap();
+    let deploy = |value_bytes, flags: &[&str]| {
+        let file = directory.path().join("tally.wasm");
+        let module = Tally { value_bytes: Some(value_bytes), ..Tally::new(1, 1) };
+        std::fs::write(&file, module.wasm()).unwrap();
+        dev.run(&[&["module", "deploy", file.to_str().unwrap()], flags].concat())
+    };
+    let active = || dev.json(&["module", "list"])["active"].clone();
+    assert!(deploy(8, &[]).status.success());
+    dev.json(&["call", "--hex", "61"]);
+    let readable = active();
+
+    let refused = deploy(16, &[]);
+    let errors = String::from_utf8(refused.stderr).unwrap();
+    assert!(errors.starts_with("error[module-data-unreadable]"), "{errors}");
+    assert!(errors.contains("malformed state in \"counts\""), "{errors}");
+    assert_eq!((refused.status.code(), active()), (Some(6), readable.clone()));
+
+    assert!(deploy(16, &["--skip-data-check"]).status.success());
+    assert_ne!(active(), readable);
+    dev.json(&["module", "rollback"]);
+    assert_eq!(dev.run(&["module", "rollback"]).status.code(), Some(6));
 }

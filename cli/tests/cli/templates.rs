@@ -8,6 +8,7 @@
 
 mod documents;
 mod steps;
+mod watch;
 
 use std::env;
 use std::fs::{self, File};
@@ -141,6 +142,13 @@ fn check_template(template: &str) {
     assert!(report["init-fuel"].as_u64().unwrap() > 0, "{report}");
     // The module keeps function names, for the traces of traps.
     assert!(code.windows(5).any(|part| part == b"\x04name"));
+    if template == "ledger" {
+        let schema = quorate_schema::Schema::of_module(&code).unwrap().unwrap();
+        let document = schema.document();
+        assert_eq!(document["results"]["query"]["balance"]["$ref"], "#/$defs/Account");
+        assert_eq!(document["errors"][3]["name"], "insufficient-funds");
+        assert_eq!(document["errors"][3]["fields"]["required"][0], "available");
+    }
     if template == "counter" {
         // Only for one template, because the engine takes minutes to compile.
         fs::create_dir_all(folder.join("target")).unwrap();
@@ -188,6 +196,35 @@ fn ledger_template_works() {
 #[ignore = "soak"]
 fn empty_template_works() {
     check_template("empty");
+}
+
+#[test]
+#[ignore = "soak"]
+fn line_of_the_manual_adds_dates_decimals_and_bytes() {
+    let dir = CrateDir::lock("types");
+    let folder = &dir.folder;
+    let made = quorate(folder.parent().unwrap(), &["new", "types", "--template", "empty"]);
+    succeeded("quorate new", &made);
+    let is_dependency = |line: &&str| line.starts_with("quorate-guest = ");
+    let line = include_str!("../../../docs/modules.md").lines().find(is_dependency).unwrap();
+    let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
+    let manifest = manifest.replace(manifest.lines().find(is_dependency).unwrap(), line);
+    fs::write(folder.join("Cargo.toml"), manifest).unwrap();
+    let code = "use quorate_guest::prelude::*;
+        pub struct Types;
+        #[module]
+        impl Types {
+            #[command]
+            fn run(cx: &mut Context<Self>, _day: NaiveDate, _tag: Bytes, price: Decimal)
+            -> Result<(Uuid, DateTime<Utc>, Decimal)> {
+                Ok((cx.uuid_v7(), cx.time().into(), price * price))
+            }
+        }";
+    fs::write(folder.join("src/lib.rs"), code).unwrap();
+    let built = quorate(folder, &["module", "build", "--offline"]);
+    if !has_no_compiler(&String::from_utf8_lossy(&built.stderr), "dates and decimals") {
+        assert!(succeeded("quorate module build", &built).contains("admitted"));
+    }
 }
 
 #[test]

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use quorate_core::stored_modules::hash_of;
 use quorate_node::modules::Mode;
-use quorate_schema::Schema;
 
 use super::dry_run;
 use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};
@@ -15,13 +14,15 @@ use crate::exit_code::Exit;
 use crate::module_file::read_module;
 use crate::options::GlobalArgs;
 use crate::terminal::confirm::confirm;
+use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
 The module becomes active at one log index, when all nodes have compiled it. Clients stay connected.
 You can repeat an interrupted deploy. If the module is already active, nothing happens.
 
 If clients of the active module would not work with the new one, the command says what breaks, and
-deploys it only with --break-clients.
+deploys it only with --break-clients. If the new module cannot read the stored data, it is deployed
+only with --skip-data-check.
 
 Modes:
   auto       upgrade a module of the same name and keep its data, or install into an empty cluster
@@ -102,18 +103,5 @@ pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result
         let active = active.map_or("the active module", |activation| &activation.name);
         confirm(&format!("this deletes the data of {active}"), options)?;
     }
-    // The nodes reject a file that is not a module, and say why.
-    if let Ok(Some(new)) = Schema::of_module(&code) {
-        deployment.check_clients(before.active.as_deref(), &new).await?;
-    }
-    let uploaded = deployment.upload(&code, &hash).await?;
-    let output = DeployOutput {
-        name: uploaded.name,
-        version: uploaded.version,
-        state_version: uploaded.state_version,
-        hash,
-        chunks_sent: Some(uploaded.stored),
-        ..DeployOutput::default()
-    };
-    deployment.activate(mode, before.active, output).await
+    print_result(&deployment.deploy(&code, mode, before.active).await?, DeployOutput::text, options)
 }

@@ -8,6 +8,7 @@ use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
+use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
 If both modules have the same state version, the data stays as it is. Otherwise one of them must be
@@ -43,9 +44,6 @@ pub(crate) async fn run(args: &ModuleRollbackArgs, options: &GlobalArgs) -> Resu
     let target = target.ok_or_else(|| {
         unknown(format!("module {hash} was never active")).hint("use `quorate module deploy`")
     })?;
-    if let Some(schema) = deployment.schema(&hash).await? {
-        deployment.check_clients(before.active.as_deref(), &schema).await?;
-    }
     let output = DeployOutput {
         name: target.name.clone(),
         version: target.version.clone(),
@@ -53,5 +51,6 @@ pub(crate) async fn run(args: &ModuleRollbackArgs, options: &GlobalArgs) -> Resu
         hash,
         ..DeployOutput::default()
     };
-    deployment.activate(Mode::Upgrade, before.active, output).await
+    let output = deployment.activate(Mode::Upgrade, before.active, output).await?;
+    print_result(&output, DeployOutput::text, options)
 }

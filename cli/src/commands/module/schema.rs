@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_core::module::Modules as _;
 
 use crate::error::{CliError, Result};
+use crate::module_file::admission::engine;
 use crate::module_file::schema::{append, ask_module, read_schema};
 use crate::module_file::{read_module, write_atomically};
 use crate::options::GlobalArgs;
@@ -42,7 +42,7 @@ pub(crate) fn run(args: &ModuleSchemaArgs, options: &GlobalArgs) -> Result {
     if let Some(source) = &args.from {
         let source_bytes = read_file(source, SCHEMA_BYTES_MAX)?;
         let schema = if source_bytes.starts_with(b"\0asm") {
-            ask_module(source, &source_bytes)?
+            ask_module(&engine()?, source, &source_bytes)?
         } else {
             crate::terminal::input::decode(source, &source_bytes)?.into_bytes()
         };

@@ -83,15 +83,29 @@ async fn programs_for_released_clients_work_with_these_and_with_new_ones() {
 
 #[tokio::test]
 #[ignore = "soak"]
+async fn results_and_named_errors_have_their_own_types() {
+    let Some(project) = Project::new() else { return };
+    project.copy(&["bank.json", "results.ts", "results.py"]);
+    project.write("bank.wasm", wat::parse_str(include_str!("bank.wat")).unwrap());
+    project.quorate(&["module", "schema", "bank.wasm", "--from", "bank.json"]);
+    project.generate("bank", "bank.wasm", &["--exact"]);
+    project.generate("loose", "bank.wasm", &[]);
+    let cluster = start(&project.path("bank.wasm").display().to_string()).await;
+    project.check_and_run("results", &urls(&cluster));
+    validate_openapi(&cluster);
+}
+
+#[tokio::test]
+#[ignore = "soak"]
 async fn openapi_document_of_a_random_schema_is_valid() {
-    let Some(validator) = Environment::install(Environment::openapi, "OpenAPI") else { return };
     let Some(project) = Project::new() else { return };
     project.write("schema.json", Module::new(0).schema().to_string());
     let cluster = start(&write_echo(&project, "echo.wasm", "echo", "schema.json")).await;
+    validate_openapi(&cluster);
+}
+
+fn validate_openapi(cluster: &Cluster) {
+    let Some(validator) = Environment::install(Environment::openapi, "OpenAPI") else { return };
     let check = "import sys, openapi_spec_validator as it; it.validate_url(sys.argv[1])";
-    succeed(validator.command().args([
-        "-c",
-        check,
-        &format!("{}/openapi.json", urls(&cluster)[0]),
-    ]));
+    succeed(validator.command().args(["-c", check, &format!("{}/openapi.json", urls(cluster)[0])]));
 }

@@ -1,0 +1,152 @@
+//! Notices saved files. It polls, which works on every file system, and whichever way an editor saves.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Metadata};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::time::sleep;
+
+const POLL_PAUSE: Duration = Duration::from_millis(100);
+/// Time without a change after which an editor has finished saving.
+const QUIET_TIME: Duration = Duration::from_millis(40);
+/// The clock of file systems is behind by up to this time.
+const CLOCK_TICK: Duration = Duration::from_millis(20);
+
+/// The files of a project.
+#[derive(Debug, Clone)]
+pub(super) struct Sources {
+    /// Files and directories. They need not exist.
+    pub(super) paths: Vec<PathBuf>,
+    /// Within directories, only files with these extensions count. Others belong to editors, or are
+    /// generated.
+    pub(super) extensions: &'static [&'static str],
+}
+
+/// The state of the files at one moment.
+#[derive(Debug)]
+pub(super) struct SourceState {
+    files: BTreeMap<PathBuf, Stamp>,
+    time: SystemTime,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Stamp {
+    inode: u64,
+    bytes: u64,
+    modified: SystemTime,
+    /// Unlike `modified`, this also changes with a rename.
+    changed: SystemTime,
+}
+
+impl Stamp {
+    fn of(file: &Metadata) -> Self {
+        let changed = Duration::new(file.ctime().max(0) as u64, file.ctime_nsec() as u32);
+        let modified = file.modified().unwrap_or(UNIX_EPOCH);
+        Self { inode: file.ino(), bytes: file.len(), modified, changed: UNIX_EPOCH + changed }
+    }
+}
+
+impl Sources {
+    pub(super) fn state(&self) -> SourceState {
+        let mut state = SourceState { files: BTreeMap::new(), time: SystemTime::now() };
+        self.paths.iter().for_each(|path| self.add(path, &mut state.files));
+        state
+    }
+
+    fn add(&self, path: &Path, files: &mut BTreeMap<PathBuf, Stamp>) {
+        let Ok(metadata) = fs::metadata(path) else { return };
+        if !metadata.is_dir() {
+            files.insert(path.to_owned(), Stamp::of(&metadata));
+            return;
+        }
+        for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+            let (path, name) = (entry.path(), entry.file_name());
+            let is_source = self.extensions.iter().any(|it| path.extension() == Some(it.as_ref()));
+            // This is false for a link, which could lead in a circle.
+            let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
+            let is_skipped = name.as_encoded_bytes().starts_with(b".")
+                || ["target", "node_modules"].iter().any(|skipped| name == *skipped);
+            if (is_source || is_directory) && !is_skipped {
+                self.add(&path, files);
+            }
+        }
+    }
+
+    /// Returns true if a file was saved or deleted since `before`. The paths may have been others then.
+    pub(super) fn have_changed(&self, before: &SourceState) -> bool {
+        let now = self.state();
+        let is_gone = |path: &PathBuf| !now.files.contains_key(path) && !path.exists();
+        before.files.keys().any(is_gone) || now.saved_since(before).next().is_some()
+    }
+
+    /// Waits until a file was saved since `before`. Cancel-safe.
+    pub(super) async fn wait_for_change(&self, before: &SourceState) {
+        while !self.have_changed(before) {
+            sleep(POLL_PAUSE).await;
+        }
+    }
+
+    /// Returns the state for the next build, once the files are at rest. `before` is that of the last
+    /// build.
+    pub(super) async fn settle(&self, before: &SourceState) -> SourceState {
+        let mut state = self.state();
+        loop {
+            sleep(QUIET_TIME).await;
+            if !self.have_changed(&state) {
+                break;
+            }
+            state = self.state();
+        }
+        // A renamed file keeps its old time, and the compiler would take it for unchanged.
+        for (path, _) in state.saved_since(before).filter(|(_, it)| it.modified < before.time) {
+            let _ = File::open(path).and_then(|file| file.set_modified(SystemTime::now()));
+        }
+        self.state()
+    }
+}
+
+impl SourceState {
+    fn saved_since(&self, before: &Self) -> impl Iterator<Item = (&PathBuf, &Stamp)> {
+        self.files.iter().filter(move |(path, stamp)| match before.files.get(*path) {
+            Some(known) => known != *stamp,
+            None => stamp.changed + CLOCK_TICK >= before.time,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_way_of_saving_is_noticed_and_files_of_editors_are_not() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| directory.path().join(name);
+        let write = |name: &str, text: &str| fs::write(path(name), text).expect("a write");
+        let sources = Sources { paths: vec![directory.path().to_owned()], extensions: &["rs"] };
+        write("lib.rs", "1");
+        write("lib.rs.new", "3");
+        let old = File::open(path("lib.rs.new")).and_then(|file| file.set_modified(UNIX_EPOCH));
+        old.expect("a time");
+
+        let mut state = sources.state();
+        for name in [".lib.rs.swp", "lib.rs~", ".#lib.rs", "4913", "client.ts"] {
+            write(name, "");
+        }
+        assert!(!sources.have_changed(&state));
+
+        let rename = || fs::rename(path("lib.rs.new"), path("lib.rs")).expect("a rename");
+        let remove = || fs::remove_file(path("more.rs")).expect("a removal");
+        let saves: [&dyn Fn(); 4] =
+            [&|| write("lib.rs", "22"), &rename, &|| write("more.rs", ""), &remove];
+        for save in saves {
+            save();
+            assert!(sources.have_changed(&state));
+            state = sources.settle(&state).await;
+            assert!(!sources.have_changed(&state));
+        }
+        assert_ne!(state.files[&path("lib.rs")].modified, UNIX_EPOCH, "cargo would not build it");
+    }
+}

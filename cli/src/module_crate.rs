@@ -1,0 +1,204 @@
+//! The crate of a module in Rust, and the cargo command that compiles it.
+//!
+//! Modules have their own target directory, because their compiler can differ from the one for
+//! other code.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use cargo_metadata::{CrateType, Message, Metadata, MetadataCommand, Package};
+use clap::Args;
+use quorate_toolchain::GuestToolchain;
+
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+
+/// Target directory of modules, inside cargo's own.
+const TARGET_DIR: &str = "quorate";
+const SDK: &str = "quorate-guest";
+pub(crate) const NO_SCHEMA: &str = "\
+warning: the module is built, but without a schema; the errors above concern only the schema
+  It has no typed clients, and `quorate module deploy` cannot tell whether it breaks clients.
+  hint: derive JsonSchema for its payload types, and use the quorate-guest of this release";
+/// Name and settings of [`Profile::Quick`]. Without any optimisation, functions have more locals than
+/// nodes admit. Small code is also the quickest for the nodes to compile.
+const QUICK: &str = "quorate-quick";
+const QUICK_SETTINGS: [&str; 6] = [
+    "inherits='release'",
+    "opt-level='s'",
+    "lto='off'",
+    "incremental=true",
+    "codegen-units=256",
+    "strip='debuginfo'",
+];
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct CrateArgs {
+    /// Directory of the crate
+    #[arg(default_value = ".", value_name = "DIR")]
+    pub(crate) dir: PathBuf,
+    /// Crate to build, if the directory is a workspace
+    #[arg(long, value_name = "NAME")]
+    pub(crate) package: Option<String>,
+    /// Do not download a compiler or crates
+    #[arg(long)]
+    pub(crate) offline: bool,
+}
+
+impl CrateArgs {
+    /// Returns the path of `Cargo.toml`, which must exist.
+    pub(crate) fn manifest(&self) -> Result<PathBuf> {
+        let manifest = self.dir.join("Cargo.toml");
+        if manifest.is_file() {
+            return Ok(manifest);
+        }
+        let text = format!("there is no crate in {}", self.dir.display());
+        Err(CliError::new(Exit::USAGE, Slug::NoModuleCrate, text)
+            .hint("use the directory with Cargo.toml, or create a crate: quorate new DIR"))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Profile {
+    /// The crate's own profile `release`.
+    Release,
+    /// The same, but incremental and without link-time optimisation.
+    Quick,
+}
+
+#[derive(Debug)]
+pub(crate) struct ModuleCrate {
+    pub(crate) package: Package,
+    metadata: Metadata,
+    toolchain: GuestToolchain,
+    is_offline: bool,
+}
+
+impl ModuleCrate {
+    /// Reads the manifest, and finds a compiler or installs one. Blocks.
+    pub(crate) fn open(args: &CrateArgs) -> Result<Self> {
+        let metadata = metadata(args)?;
+        let package = find_package(&metadata, args)?.clone();
+        let toolchain =
+            GuestToolchain::find_or_install(&args.dir, args.offline).map_err(|error| {
+                CliError::new(Exit::REFUSED, Slug::ToolchainMissing, error.to_string())
+                    .hint(error.hint())
+            })?;
+        Ok(Self { package, metadata, toolchain, is_offline: args.offline })
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        self.package.manifest_path.parent().map_or_else(|| self.workspace(), AsRef::as_ref)
+    }
+
+    pub(crate) fn workspace(&self) -> &Path {
+        self.metadata.workspace_root.as_std_path()
+    }
+
+    /// Returns cargo's own target directory.
+    pub(crate) fn target(&self) -> &Path {
+        self.metadata.target_directory.as_std_path()
+    }
+
+    /// Returns the feature with which the module can return its schema. `None` without quorate-guest.
+    pub(crate) fn schema_feature(&self) -> Option<String> {
+        let sdk = self.package.dependencies.iter().find(|dependency| dependency.name == SDK)?;
+        Some(format!("{}/schema", sdk.rename.as_ref().unwrap_or(&sdk.name)))
+    }
+
+    /// Returns the command that compiles the module. The caller chooses a `--message-format` with JSON,
+    /// and reads the output.
+    pub(crate) fn cargo(&self, profile: Profile, feature: Option<&str>) -> Command {
+        let (root, target) = (self.workspace(), self.target().join(TARGET_DIR));
+        let mut cargo =
+            self.toolchain.cargo("rustc", root, &target, &[(root, self.package.name.as_str())]);
+        // Build only the cdylib: with an rlib beside it, the linker cannot optimise the whole module.
+        cargo
+            .args(["--lib", "--crate-type", "cdylib"])
+            .args(["--package", &self.package.id.repr])
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped());
+        match profile {
+            Profile::Release => cargo.arg("--release"),
+            Profile::Quick => cargo
+                .args(["--profile", QUICK])
+                .args(QUICK_SETTINGS.map(|it| format!("--config=profile.{QUICK}.{it}"))),
+        };
+        if let Some(feature) = feature {
+            cargo.args(["--features", feature]);
+        }
+        if self.is_offline {
+            cargo.arg("--offline");
+        }
+        cargo
+    }
+
+    /// Returns the compiled module, if this message of cargo announces it.
+    pub(crate) fn compiled_file(&self, message: Message) -> Option<PathBuf> {
+        let Message::CompilerArtifact(artifact) = message else { return None };
+        let file = artifact.filenames.into_iter().find(|file| file.extension() == Some("wasm"))?;
+        (artifact.package_id == self.package.id).then(|| file.into())
+    }
+
+    pub(crate) fn build_failed(&self) -> CliError {
+        let text = format!("cargo did not build the module {}", self.package.name);
+        CliError::new(Exit::REFUSED, Slug::BuildFailed, text).hint(if self.is_offline {
+            "see its messages above; if a crate is missing, build once without --offline"
+        } else {
+            "see its messages above"
+        })
+    }
+}
+
+fn metadata(args: &CrateArgs) -> Result<Metadata> {
+    let mut command = MetadataCommand::new();
+    command.manifest_path(args.manifest()?).no_deps();
+    if args.offline {
+        command.other_options(["--offline".to_owned()]);
+    }
+    command.exec().map_err(|error| match error {
+        cargo_metadata::Error::CargoMetadata { stderr } => {
+            let text = format!("cargo cannot read the crate\n{}", stderr.trim_end());
+            CliError::new(Exit::USAGE, Slug::NoModuleCrate, text)
+        }
+        other => {
+            let text = format!("cannot run cargo: {other}");
+            CliError::new(Exit::REFUSED, Slug::ToolchainMissing, text)
+                .hint("install Rust (https://rustup.rs), or add cargo to PATH")
+        }
+    })
+}
+
+/// Finds the package that `--package` names, or the package of the directory.
+fn find_package<'a>(metadata: &'a Metadata, args: &CrateArgs) -> Result<&'a Package> {
+    let no_crate = |text: String| CliError::new(Exit::USAGE, Slug::NoModuleCrate, text);
+    let packages = metadata.workspace_packages();
+    let manifest = args.dir.join("Cargo.toml").canonicalize().ok();
+    let package = packages.iter().find(|package| match &args.package {
+        Some(name) => package.name == name.as_str(),
+        None => package.manifest_path.as_std_path().canonicalize().ok() == manifest,
+    });
+    if let Some(package) = package {
+        if is_module(package) {
+            return Ok(package);
+        }
+        let text = format!("the crate {} has no library of the type cdylib", package.name);
+        return Err(no_crate(text)
+            .hint("add to its Cargo.toml\n[lib]\ncrate-type = [\"cdylib\", \"rlib\"]"));
+    }
+    let dir = args.dir.display();
+    let text = match &args.package {
+        Some(name) => format!("{dir} has no crate {name}"),
+        None => format!("{dir} is a workspace without a crate of its own"),
+    };
+    let modules = packages.iter().filter(|package| is_module(package));
+    let modules: Vec<&str> = modules.map(|package| package.name.as_str()).collect();
+    Err(no_crate(text).hint(match modules[..] {
+        [] => "no crate in it has a library of the type cdylib".to_owned(),
+        _ => format!("choose a crate with --package: {}", modules.join(", ")),
+    }))
+}
+
+fn is_module(package: &Package) -> bool {
+    package.targets.iter().any(|target| target.crate_types.contains(&CrateType::CDyLib))
+}

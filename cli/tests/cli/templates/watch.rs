@@ -1,0 +1,271 @@
+//! Saves files while `quorate dev --watch` runs.
+
+use std::fs;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_tests::free_ports;
+
+use super::{CrateDir, has_no_compiler, quorate, succeeded, target_dir};
+
+/// Time for the first build, which compiles all dependencies.
+const DEADLINE: Duration = Duration::from_secs(1200);
+const DEPLOYED: &str = "built and deployed";
+const NOT_DEPLOYED: &str = "not deployed";
+
+/// A running `quorate dev --watch`. It is killed if the test fails.
+struct Loop {
+    child: Child,
+    /// Standard output and standard error.
+    lines: Receiver<String>,
+    folder: PathBuf,
+    endpoint: String,
+}
+
+impl Drop for Loop {
+    fn drop(&mut self) {
+        // Fails if the process has ended already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Loop {
+    fn start(folder: &Path, flags: &[&str]) -> Self {
+        let port = free_ports().to_string();
+        let (output, input) = io::pipe().unwrap();
+        let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
+            .args(["dev", "--watch", "--offline", "--client-port", &port])
+            .args(flags)
+            .current_dir(folder)
+            .env("CARGO_TARGET_DIR", target_dir())
+            .stdin(Stdio::null())
+            .stdout(input.try_clone().unwrap())
+            .stderr(input)
+            .spawn()
+            .unwrap();
+        let (sender, lines) = channel();
+        let mut output = BufReader::new(output).lines().map_while(Result::ok);
+        thread::spawn(move || output.try_for_each(|line| sender.send(line)));
+        Self { child, lines, folder: folder.into(), endpoint: format!("tcp://127.0.0.1:{port}") }
+    }
+
+    /// Returns the further output, up to the line with `text`.
+    #[track_caller]
+    fn read_until(&self, text: &str) -> String {
+        let mut output = String::new();
+        loop {
+            let line = self.lines.recv_timeout(DEADLINE);
+            let line = line.unwrap_or_else(|_| panic!("no `{text}` in:\n{output}"));
+            output += &format!("{line}\n");
+            if line.contains(text) {
+                return output;
+            }
+            assert!(
+                !line.contains(DEPLOYED) || ["ready", "Compiling"].contains(&text),
+                "no `{text}` in:\n{output}"
+            );
+            assert!(!line.contains(NOT_DEPLOYED), "no `{text}` in:\n{output}");
+        }
+    }
+
+    /// Replaces a text in the module's source, by a rename.
+    fn edit(&self, old: &str, new: &str) {
+        let (file, saved) = (self.folder.join("src/lib.rs"), self.folder.join("src/lib.rs.new"));
+        let source = fs::read_to_string(&file).unwrap();
+        assert!(source.contains(old), "{old}");
+        fs::write(&saved, source.replace(old, new)).unwrap();
+        fs::rename(saved, file).unwrap();
+    }
+
+    /// Returns the answer or the error.
+    fn ask(&self, arguments: &[&str]) -> String {
+        let options = ["--endpoints", &self.endpoint, "--timeout", "60s"];
+        let output = quorate(&self.folder, &[arguments, &options].concat());
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap().trim().to_owned()
+    }
+
+    /// Sends SIGTERM, and waits until all processes of the loop have closed their output.
+    fn stop(mut self) {
+        let id = self.child.id().to_string();
+        assert!(Command::new("kill").arg(id).status().unwrap().success());
+        assert!(self.child.wait().unwrap().success());
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while self.lines.recv_timeout(deadline - Instant::now()).is_ok() {}
+        assert!(Instant::now() < deadline, "a child is still running");
+    }
+}
+
+fn create(name: &str, template: &str) -> CrateDir {
+    let dir = CrateDir::lock(name);
+    let made = quorate(dir.folder.parent().unwrap(), &["new", name, "--template", template]);
+    succeeded("quorate new", &made);
+    dir
+}
+
+fn append(file: PathBuf, text: &str) {
+    fs::OpenOptions::new().append(true).open(file).unwrap().write_all(text.as_bytes()).unwrap();
+}
+
+#[test]
+#[ignore = "soak"]
+fn saved_file_is_built_and_deployed_over_the_data() {
+    let dir = create("watched", "seats");
+    let path = |file: &str| dir.folder.join(file);
+    append(path("Cargo.toml"), "\n[package.metadata.quorate]\nclients = [\"web/seats.ts\"]\n");
+    append(path("src/lib.rs"), "\nconst _: u8 = \"mistake\";\n");
+    let dev = Loop::start(&dir.folder, &[]);
+    let output = dev.read_until(NOT_DEPLOYED);
+    if has_no_compiler(&output, "the loop") {
+        return;
+    }
+    assert!(output.contains("mismatched types") && output.contains("src/lib.rs:"), "{output}");
+    dev.edit("const _: u8 = \"mistake\";", "");
+    dev.read_until("ready");
+    assert!(fs::read_to_string(path("web/seats.ts")).unwrap().contains("class NoSuchSeatError"));
+    let session = dev.ask(&["session", "new"]);
+    let session = session.split_whitespace().find(|word| word.len() > 64).unwrap();
+    let session = session.rsplit('=').next().unwrap();
+    dev.ask(&["call", "hold", "seat=A1", "--session", session]);
+    dev.ask(&["call", "book", "seat=A1", "name=Ann", "--session", session]);
+
+    let start = Instant::now();
+    dev.edit("there is no seat", "we lack seat");
+    dev.read_until(DEPLOYED);
+    let answer = dev.ask(&["query", "seat", "seat=Z9"]);
+    // The test runner captures `eprintln!`, but not this.
+    let _ = writeln!(io::stderr(), "from saving to the first answer: {:?}", start.elapsed());
+    assert!(answer.contains(r#"we lack seat Z9 (no-such-seat {"seat":"Z9"})"#), "{answer}");
+    assert_eq!(dev.ask(&["query", "booked", "name=Ann"]), r#"["A1"]"#);
+
+    // The second save comes during the build.
+    dev.edit("fn booked(", "fn early(");
+    dev.read_until("Compiling");
+    dev.edit("fn early(", "fn seats_of(");
+    while dev.ask(&["query", "seats-of", "name=Ann"]) != r#"["A1"]"# {
+        dev.read_until(DEPLOYED);
+    }
+    dev.edit(
+        "Err(SeatError::NotHeld.into())",
+        r#"{ log!(cx, Level::Warn, "odd"); panic!("boom") }"#,
+    );
+    while !dev.ask(&["call", "release", "seat=A2"]).contains("module-trapped") {
+        dev.read_until(DEPLOYED);
+    }
+    assert!(fs::read_to_string(path("web/seats.ts")).unwrap().contains("seatsOf"));
+    let mut output = String::new();
+    while !output.contains("watched::end_hold\n") {
+        output += &(dev.lines.recv_timeout(DEADLINE).unwrap() + "\n");
+    }
+    assert_eq!(output.matches("warn: odd").count(), 1, "{output}");
+    assert!(output.contains("panicked at src/lib.rs:") && output.contains(": boom"), "{output}");
+
+    // This build would never end.
+    fs::write(path("build.rs"), "fn main() { loop { std::thread::park() } }").unwrap();
+    dev.read_until("Compiling");
+    dev.stop();
+}
+
+/// A module with the codec Postcard, and two large collections. The table comes first.
+const STOCK: &str = r#"
+use quorate_guest::prelude::*;
+use quorate_guest::Postcard;
+
+const ITEMS: Table<u32, u32> = Table::new("items", &[&BY_SIZE]);
+const BY_SIZE: Index<u32, u32, u32> = Index::new("items-by-size", |size| Some(*size));
+const NOTES: Map<u32, Note> = Map::new("notes");
+
+#[derive(Default, Serialize, Deserialize)]
+struct Note { text: String }
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub enum Command { Fill(u32) }
+
+pub struct Stock;
+
+impl Module for Stock {
+    const STATE_VERSION: u32 = 1;
+    const COLLECTIONS: Collections<Self> = &[&ITEMS, &NOTES];
+    type Codec = Postcard;
+    type Command = Command;
+    type Response = ();
+    type Query = ();
+    type Answer = bool;
+    type Request = ();
+
+    fn command(cx: &mut Context<Self>, command: Command) -> Result<()> {
+        #[allow(irrefutable_let_patterns)]
+        let Command::Fill(part) = command else { return Ok(()) };
+        for id in part * 2000..(part + 1) * 2000 {
+            ITEMS.insert(cx, &id, &id)?;
+            NOTES.insert(cx, &id, &Note::default())?;
+        }
+        Ok(())
+    }
+
+    fn query(cx: &ReadContext, (): ()) -> Result<bool> {
+        Ok(NOTES.get(cx, &0)?.is_some())
+    }
+}
+
+export_module!(Stock);
+"#;
+
+#[test]
+#[ignore = "soak"]
+fn loop_reports_broken_clients_and_data_that_does_not_fit() {
+    let dir = create("stock", "empty");
+    fs::write(dir.folder.join("src/lib.rs"), STOCK).unwrap();
+    let flags = ["--nodes", "1", "--data-dir", "data"];
+    let dev = Loop::start(&dir.folder, &flags);
+    if has_no_compiler(&dev.read_until("deployed"), "the loop") {
+        return;
+    }
+
+    dev.edit("{ Fill(u32) }", r#"{ #[serde(alias = "Fill")] Add(u32) }"#);
+    dev.edit("Command::Fill", "Command::Add");
+    let mut output = String::new();
+    while !output.contains(DEPLOYED) {
+        output += &dev.read_until("deployed");
+    }
+    assert!(!output.contains("breaks"), "{output}");
+    dev.edit("enum Command {", "enum Command { Clear(u32),");
+    let output = dev.read_until(DEPLOYED);
+    assert!(
+        output.contains("breaks existing clients: command Add has another encoding"),
+        "{output}"
+    );
+
+    for part in 0..30 {
+        assert_eq!(dev.ask(&["call", &format!(r#"{{"Fill":{part}}}"#)]), "null");
+    }
+    // A new index is filled by the deployment, so the check must not miss its entries.
+    dev.edit("\"items-by-size\"", "\"by-size\"");
+    dev.read_until(DEPLOYED);
+    dev.edit("text: String", "text: String, author: String");
+    let output = dev.read_until(NOT_DEPLOYED);
+    assert!(output.contains("missing field `author`"), "{output}");
+    assert!(output.contains("To start empty, stop this command, delete data and"), "{output}");
+    assert_eq!(dev.ask(&["query", "null"]), "true");
+    dev.stop();
+}
+
+#[test]
+#[ignore = "soak"]
+fn loop_starts_empty_if_the_user_has_agreed() {
+    let dir = create("emptied", "empty");
+    fs::write(dir.folder.join("src/lib.rs"), STOCK).unwrap();
+    let dev = Loop::start(&dir.folder, &["--nodes", "1", "--yes"]);
+    if has_no_compiler(&dev.read_until("deployed"), "the loop") {
+        return;
+    }
+    assert_eq!(dev.ask(&["call", r#"{"Fill":0}"#]), "null");
+    dev.edit("STATE_VERSION: u32 = 1", "STATE_VERSION: u32 = 2");
+    assert!(dev.read_until(DEPLOYED).contains("module-state-version"));
+    assert_eq!(dev.ask(&["query", "null"]), "false");
+    dev.stop();
+}

@@ -1,0 +1,24 @@
+import asyncio
+import sys
+from typing import assert_type
+
+import bank
+import loose
+
+client = bank.Bank(*sys.argv[1:])
+assert assert_type(client.query.balance(), int) == 5
+try:
+    client.withdraw()
+    raise AssertionError("the module refuses each command")
+except bank.BankTimeoutError:
+    raise
+except bank.TooLowError as error:
+    assert assert_type(error.fields["available"], int) == 7
+    assert assert_type(error.fields["account"], tuple[str, int]) == ("ann", 1)
+    assert isinstance(error, bank.QuorateError) and error.code == 1
+
+try:
+    asyncio.run(loose.AsyncBank(*sys.argv[1:]).withdraw())
+    raise AssertionError("the module refuses each command")
+except loose.TooLowError as other:
+    assert other.fields == {"available": 7, "account": ["ann", 1]}

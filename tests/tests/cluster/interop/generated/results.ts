@@ -1,0 +1,26 @@
+import * as exact from "./bank";
+import * as loose from "./loose";
+
+function check(condition: boolean, what: string): void {
+  if (!condition) throw new Error(what);
+}
+
+async function main(): Promise<void> {
+  const urls = process.argv.slice(2);
+  const bank = new exact.Bank(urls);
+  const balance: bigint = await bank.query.balance();
+  const count: number = await bank.query.count();
+  check(balance === 5n && count === 5, "each query has its own result");
+
+  const error: unknown = await bank.withdraw().catch((error) => error);
+  if (!(error instanceof exact.TooLowError)) throw error;
+  const available: bigint = error.fields.available;
+  check(available === 7n && error.fields.account[0] === "ann", "the error has its fields");
+  const plain: exact.QuorateError = error;
+  check(plain.code === 1 && plain.type === "application-error", "it is a QuorateError");
+  check(!(plain instanceof exact.BankTimeoutError), "it has no other class");
+
+  const other: unknown = await new loose.Bank(urls).withdraw().catch((error) => error);
+  check(other instanceof loose.TooLowError && other.fields.available === 7, "a number");
+}
+void main();
