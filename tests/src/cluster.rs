@@ -16,8 +16,10 @@ use crate::node::Node;
 use crate::ports::Ports;
 use crate::{HashAt, Metrics, NodeStatus, Usage, quorate_binary, wait_for};
 
+mod compiled_code;
 mod settings;
 
+use compiled_code::CompiledCode;
 pub use settings::Settings;
 use settings::configuration;
 
@@ -69,13 +71,18 @@ impl Cluster {
             None => tokio::task::spawn_blocking(move || quorate_binary(profile)).await??,
         };
         let mut cluster = Self::prepare(&settings, &binary)?;
-        for node in &mut cluster.nodes {
-            node.start(&[])?;
+        let code = CompiledCode::of(&settings, &binary);
+        for id in cluster.ids() {
+            if let Some(code) = &code {
+                code.copy_to(&cluster.data_dir(id))?;
+            }
+            cluster.node_mut(id).start(&[])?;
         }
-        match cluster.wait_until_serving().await {
-            Ok(()) => Ok(cluster),
-            Err(error) => Err(error.context(cluster.logs())),
+        cluster.wait_until_serving().await.with_context(|| cluster.logs())?;
+        if let Some(code) = &code {
+            code.copy_from(&cluster.data_dir(NodeId(1)))?;
         }
+        Ok(cluster)
     }
 
     /// Writes the configuration files of the nodes.
