@@ -1,9 +1,26 @@
 # Installs, upgrades and removes the package of a node.
 set -x
+# An image for containers has this file, which keeps packages from stopping services. A server has none.
+rm -f /usr/sbin/policy-rc.d
 dpkg -i quorate_0.1.0_amd64.deb
 quorate version
 man quorate-cluster-status | grep 'quorate cluster status -o json'
 systemd-analyze verify quorate.service
+grep -q usr/bin/quorate /var/lib/dpkg/info/quorate.md5sums
+[ -z "$(dpkg --verify quorate)" ]
+
+# The package has each page that the CLI, the unit or the configuration names.
+doc=/usr/share/doc/quorate
+pages=$(grep -Eaho 'docs/[a-z/-]+\.md' /usr/bin/quorate /usr/lib/systemd/system/quorate.service /etc/quorate/quorate.toml)
+(cd $doc && ls -L README.md ARCHITECTURE.md packaging/prometheus/alerts.yml $pages > /dev/null)
+
+# The notices cover linked crates and their C code, but no crate that only tests use.
+zcat $doc/third-party-notices.gz > notices
+grep '^======== wasmtime v' notices
+grep '^======== openraft v' notices
+grep 'LLVM Exceptions to the Apache 2.0 License' notices
+grep 'Microsoft Corporation, Daan Leijen' notices
+[ -z "$(grep '^======== proptest v' notices)" ]
 
 # Bash completes a command.
 source /usr/share/bash-completion/completions/quorate
