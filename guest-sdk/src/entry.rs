@@ -94,7 +94,10 @@ fn operation<M: Module>(
         (Export::Apply, Call::SessionGone, Some(session)) => {
             return activation::session_gone(cx, session);
         }
-        (Export::Prepare, Call::Prepare { cursor }, _) => return activation::prepare(cx, cursor),
+        (Export::Prepare, Call::Describe, _) => return Ok(activation::describe::<M>()),
+        (Export::Prepare, Call::Prepare { description, cursor }, _) => {
+            return activation::prepare(cx, description, cursor);
+        }
         // A newer host reports an event that this SDK does not know. Ignore it.
         (Export::Apply, Call::Unknown, _) => {}
         (Export::Init, Call::Init { argument }, _) => M::init(cx, argument)?,

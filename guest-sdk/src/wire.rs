@@ -47,7 +47,9 @@ pub(crate) enum Call<'a> {
         is_prepared: bool,
         start: &'a [u8],
     },
+    Describe,
     Prepare {
+        description: &'a [u8],
         cursor: &'a [u8],
     },
     SessionExists {
@@ -153,10 +155,11 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
             argument: reader.rest(),
         }),
         10 => Call::CheckData { start: reader.rest(), is_prepared: true },
-        11 => Call::Prepare { cursor: reader.rest() },
+        11 => Call::Prepare { description: reader.bytes()?, cursor: reader.rest() },
         12 => Call::SessionExists { capabilities: reader.capabilities()? },
         13 => Call::SessionGone,
         14 => Call::CheckData { start: reader.rest(), is_prepared: false },
+        15 => Call::Describe,
         _ => Call::Unknown,
     };
     Some((header, call))

@@ -6,6 +6,7 @@ use crate::error::{Error, Result};
 use crate::host::Order;
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
+use crate::store::activation::IndexDescription;
 use crate::store::budget::Budget;
 use crate::store::sealed::Sealed;
 use crate::store::{Store, range};
@@ -35,6 +36,11 @@ pub trait Collection<M: Module>: Sealed {
     #[doc(hidden)]
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>>;
 
+    #[doc(hidden)]
+    fn indexes(&self) -> Vec<IndexDescription> {
+        Vec::new()
+    }
+
     /// Returns true if the collection has an index with this name.
     #[doc(hidden)]
     fn has_index(&self, name: &str) -> bool {
@@ -57,21 +63,24 @@ pub trait Collection<M: Module>: Sealed {
 
     /// Repairs the data of another version of the module, from the stored key `from` on. Returns the key
     /// at which to continue, if the budget ends first. Must not have effects.
+    ///
+    /// `was_kept` is true if that version had the same state version, and all indexes of this collection.
     #[doc(hidden)]
     fn prepare(
         &self,
         cx: &mut Context<'_, M>,
+        was_kept: bool,
         from: &[u8],
         budget: &mut Budget,
     ) -> Result<Option<Vec<u8>>> {
-        let _ = (cx, from, budget);
+        let _ = (cx, was_kept, from, budget);
         Ok(None)
     }
 
     /// Called when all collections are prepared. May have effects.
     #[doc(hidden)]
-    fn activate(&self, cx: &mut Context<'_, M>) -> Result<()> {
-        let _ = cx;
+    fn activate(&self, cx: &mut Context<'_, M>, was_kept: bool) -> Result<()> {
+        let _ = (cx, was_kept);
         Ok(())
     }
 

@@ -27,6 +27,9 @@ pub trait TableIndex<K, V>: sealed::Sealed {
     #[doc(hidden)]
     fn name(&self) -> &'static str;
 
+    #[doc(hidden)]
+    fn is_unique(&self) -> bool;
+
     /// Returns the entry for the row with this encoded key, if the row belongs in the index.
     #[doc(hidden)]
     fn entry(&self, key: &[u8], value: &V) -> Option<IndexEntry>;
@@ -79,12 +82,21 @@ impl IndexEntry {
                 _ => "the field of a row is too long",
             };
             // Operators see only the first 200 characters, so the key comes last.
-            let (index, key) = (self.index, key.escape_ascii());
+            let (index, key) = (self.index, key.iter().map(percent_encoded).collect::<String>());
             let message = format!(
                 "cannot fill the index {index}: {cause}. Change the index, or first the row {key}"
             );
             Error::reserved(error.code(), message)
         })
+    }
+}
+
+/// Shows a byte without a backslash, which nodes would escape again.
+fn percent_encoded(byte: &u8) -> String {
+    if byte.is_ascii_alphanumeric() || b" -.@_".contains(byte) {
+        char::from(*byte).to_string()
+    } else {
+        format!("%{byte:02x}")
     }
 }
 
@@ -142,6 +154,10 @@ impl<I, K, V> sealed::Sealed for Index<I, K, V> {}
 impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     fn name(&self) -> &'static str {
         self.name
+    }
+
+    fn is_unique(&self) -> bool {
+        self.is_unique
     }
 
     fn entry(&self, key: &[u8], value: &V) -> Option<IndexEntry> {

@@ -803,7 +803,7 @@ where
         }
     }
 
-    fn activate(&self, cx: &mut Context<'_, M>) -> Result<()> {
+    fn activate(&self, cx: &mut Context<'_, M>, _: bool) -> Result<()> {
         let (totals, now) = (self.totals(cx)?, cx.time());
         if totals.running + totals.pausing > 0 {
             self.timers().set(cx, &RESTART, now);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::time::Duration;
 
 use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
@@ -26,7 +27,8 @@ const BY_UNIQUE_NAME: Index<String, u32, User> =
 const BY_NOTE: Index<u8, u32, User> = Index::new("notes", |user| Some(user.age));
 const NOTES: Set<u32> = Set::new("notes");
 
-/// Adds users with the ids from the first number on, or removes those without a name.
+/// Adds users with the ids from the first number on, or removes those without a name. The name `!` bypasses
+/// the indexes.
 type Users = (u32, Vec<(String, u8)>);
 
 macro_rules! version {
@@ -51,6 +53,8 @@ macro_rules! version {
                 for (id, (name, age)) in (first..).zip(users) {
                     if name.is_empty() {
                         Self::USERS.remove(cx, &id)?;
+                    } else if name == "!" {
+                        Map::<u32, User>::new("users").insert(cx, &id, &User { name, age })?;
                     } else {
                         Self::USERS.insert(cx, &id, &User { name, age })?;
                     }
@@ -69,6 +73,7 @@ macro_rules! version {
 
 version!(Plain, []);
 version!(Indexed, [BY_NAME, BY_AGE]);
+version!(Rebuilt, [BY_NAME, BY_AGE]);
 version!(Capitals, [BY_CAPITALS, BY_AGE]);
 version!(Lengths, [BY_LENGTH, BY_AGE]);
 version!(Unique, [BY_UNIQUE_NAME, BY_AGE]);
@@ -133,6 +138,45 @@ fn index_has_the_writes_of_a_version_without_it() {
     write(&mut sim, &writes[1]);
     let sim = sim.upgrade_to::<Unique>(b"").unwrap();
     assert_eq!(sim.state(), written_by::<Unique>(&writes[1..]).state());
+}
+
+/// Returns the rows of a table that is too large to be compared at each deployment.
+fn large_table() -> Users {
+    (0, (0..1000).map(|id| (format!("user {id:0900}"), 30)).collect())
+}
+
+#[test]
+fn commands_do_not_wait_for_an_unchanged_large_table() {
+    let writes = [large_table(), users(500, &["!"])];
+    let sim = written_by::<Indexed>(&writes[..1]);
+    // Each log entry takes a microsecond.
+    let before = sim.time();
+    let mut sim = sim.upgrade_to::<Rebuilt>(b"").unwrap();
+    assert_eq!(sim.time().since(before).as_micros(), 2, "the upload and the activation");
+
+    // A timer still finds a wrong entry that no sample has.
+    write(&mut sim, &writes[1]);
+    sim.advance(Duration::from_secs(1));
+    let state = sim.state();
+    let names: Vec<_> = state.keys().filter(|key| key.starts_with(b"by-name\0")).collect();
+    assert_eq!(names.len(), 1000);
+    assert!(names[0].starts_with(b"by-name\0!"));
+    assert_eq!(sim.failed_hooks(), []);
+}
+
+#[test]
+fn changed_index_of_a_large_table_is_right_at_once() {
+    let writes = [large_table(), users(500, &["renamed"]), users(501, &["renamed"])];
+    let sim = written_by::<Indexed>(&writes[..1]).upgrade_to::<Capitals>(b"").unwrap();
+    assert!(sim.state() == written_by::<Capitals>(&writes[..1]).state(), "another function");
+
+    let mut sim = written_by::<Indexed>(&writes[..1]).upgrade_to::<Plain>(b"").unwrap();
+    write(&mut sim, &writes[1]);
+    let mut sim = sim.upgrade_to::<Indexed>(b"").unwrap();
+    assert!(sim.state() == written_by::<Indexed>(&writes[..2]).state(), "a version without it");
+
+    write(&mut sim, &writes[2]);
+    assert!(refusal::<_, Unique>(sim).contains("first the row %00%00%01%f5"), "unique");
 }
 
 #[test]

@@ -25,6 +25,8 @@ pub mod tag {
     pub const SESSION_GONE: u8 = 13;
     /// Like [`CHECK_DATA`], while the preparation is not complete.
     pub const CHECK_UNPREPARED_DATA: u8 = 14;
+    /// Asks the active module what it keeps up to date, for the preparation of the next one.
+    pub const DESCRIBE: u8 = 15;
 }
 
 /// Fields of the input's header.

@@ -87,6 +87,22 @@ fn failed_preparation_undoes_the_migration() {
 }
 
 #[test]
+fn module_gets_the_description_of_the_previous_one_unless_it_migrates() {
+    let mut machine = Machine::new();
+    let first = prepared(&[vec![]]);
+    begin(&mut machine, &first);
+    assert_eq!(machine.modules.take_calls()[0].body(), [0; 4]);
+    let same = Code { padding: 1, ..first.clone() };
+    for (next, body) in [(same, &b"\x04\0\0\0kept"[..]), (migrating(put(b"a", b"")), &[0; 4])] {
+        let mut machine = machine.clone();
+        machine.apply(chunks(&next));
+        machine.one(activate(Some(&first), &next));
+        assert_eq!(machine.modules.take_calls().last().unwrap().body(), body);
+        assert_eq!(machine.value(b"lost"), None);
+    }
+}
+
+#[test]
 fn module_gets_the_sessions_only_if_it_asks() {
     let mut machine = Machine::new();
     machine.apply(vec![create(1), create(3)]);

@@ -143,10 +143,14 @@ impl EntryExecutor<'_> {
         migration: &Migration,
         mut earlier: CallChanges,
     ) -> Result<CompletedCall, EarlyExit> {
+        let description = self.describe_active_module(migration)?;
+        // A response is far below 4 GiB.
+        let length = (description.len() as u32).to_le_bytes();
+        let body = [&length[..], &description, &migration.cursor].concat();
         // A step is the only operation of its entry, so there are no other writes.
         self.module.writes = earlier.writes;
         let module = migration.next.hash;
-        let call = self.call_export(module, Export::Prepare, tag::PREPARE, &migration.cursor)?;
+        let call = self.call_export(module, Export::Prepare, tag::PREPARE, &body)?;
         earlier.writes = std::mem::take(&mut self.module.writes);
         if call.response == Response::Trapped(Trap::NoSuchExport) {
             return Ok(CompletedCall::unprepared(earlier));
@@ -155,6 +159,17 @@ impl EntryExecutor<'_> {
         earlier.writes.merge(call.changes.writes);
         earlier.effects.extend(call.changes.effects);
         Ok(CompletedCall { changes: earlier, ..call })
+    }
+
+    /// Returns what the active module says about its data. Empty if a migration has changed the data.
+    fn describe_active_module(&mut self, migration: &Migration) -> Result<Vec<u8>, Fault> {
+        let is_migrated = migration.from != migration.next.manifest.state_version;
+        let active = self.active.as_ref().map(|active| active.hash).filter(|_| !is_migrated);
+        let Some(module) = active else { return Ok(Vec::new()) };
+        match self.call_export(module, Export::Prepare, tag::DESCRIBE, &[])?.response {
+            Response::Success(description) => Ok(description),
+            _ => Ok(Vec::new()),
+        }
     }
 
     fn call_migration_step(

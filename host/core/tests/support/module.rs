@@ -259,8 +259,11 @@ impl ScriptRun<'_> {
             },
             (Export::Migrate, tag) => self.migrate(&code.migrate, tag, call.body()),
             (Export::MigrateDown, tag) => self.migrate(&code.migrate_down, tag, call.body()),
+            (Export::Prepare, tag::DESCRIBE) => self
+                .run(&[Action::Put(b"lost".to_vec(), Vec::new()), Action::Say(b"kept".to_vec())]),
             (Export::Prepare, _) => {
-                let number = call.body().first().copied().unwrap_or(0);
+                let (length, rest) = call.body().split_first_chunk().unwrap();
+                let number = rest.get(u32::from_le_bytes(*length) as usize).copied().unwrap_or(0);
                 self.run_step(code.prepare.as_ref().unwrap(), number)
             }
             (Export::Apply, tag::COMMAND) => self.run(&actions(call.body())),
