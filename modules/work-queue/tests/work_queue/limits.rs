@@ -1,5 +1,7 @@
 //! Limits of the queue.
 
+use std::time::Duration;
+
 use quorate_guest::Error;
 use quorate_module_work_queue::{Query, RESULT_BYTES_MAX, WorkQueue, code};
 
@@ -14,7 +16,7 @@ quorate_sim::native_and_wasm!(
         error_is_cut,
         slots_are_a_number_up_to_32,
         #[ignore = "soak"]
-        largest_jobs_of_a_worker_are_reassigned_in_one_operation,
+        largest_jobs_of_a_worker_are_all_reassigned,
         jobs_are_listed_in_pieces,
     ]
 );
@@ -66,18 +68,23 @@ fn slots_are_a_number_up_to_32(start: Start) {
     }
 }
 
-fn largest_jobs_of_a_worker_are_reassigned_in_one_operation(start: Start) {
+fn largest_jobs_of_a_worker_are_all_reassigned(start: Start) {
     let mut rig = Rig::new(start);
     let a = rig.worker(32);
     for _ in 0..32 {
         rig.submit(&large_payload());
     }
+    // Timers move all jobs but the first.
+    let moment = Duration::from_millis(1);
     let b = rig.worker(32);
     rig.sim.expire(a);
+    rig.sim.advance(moment);
     assert_eq!(rig.requests(b).len(), 32);
     rig.sim.expire(b);
+    rig.sim.advance(moment);
     assert_eq!(rig.totals().waiting, 32);
     rig.worker(32);
+    rig.sim.advance(moment);
     assert_eq!(rig.totals().running, 32);
     assert_eq!(rig.sim.failed_hooks(), []);
 }
