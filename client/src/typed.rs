@@ -28,6 +28,20 @@ pub enum TypedCallError {
 
 impl TypedCallError {
     /// Returns the error of the module as a variant of `E`, if it is one.
+    ///
+    /// ```
+    /// # use quorate_client::{CallError, CallRejection, TypedCallError};
+    /// #[derive(Debug, PartialEq, quorate_guest::ModuleError)]
+    /// enum BankError {
+    ///     #[error(code = 1, "only {available} are available")]
+    ///     InsufficientFunds { available: u64 },
+    /// }
+    /// # let sent = quorate_guest::Error::from(BankError::InsufficientFunds { available: 5 });
+    /// # let rejection = CallRejection::Application { code: 1, payload: sent.into_payload().into() };
+    /// # let failure = CallError::Rejected { request_id: None, commit_index: None, rejection };
+    /// # let failure = TypedCallError::from(failure);
+    /// assert_eq!(failure.error(), Some(BankError::InsufficientFunds { available: 5 }));
+    /// ```
     #[must_use]
     pub fn error<E: NamedError>(&self) -> Option<E> {
         self.module_error()?.to_named()

@@ -138,7 +138,7 @@ pub use uuid::Uuid;
 /// | `unnamed` | `"ann"`, or `null` without a parameter, for the only command or query |
 ///
 /// For `impl Bank`, the macro also writes the trait `BankCalls`, with which a [`Caller`] calls these functions.
-/// The [crate](crate) and [`ModuleError`] have examples.
+/// [`ModuleError`] has an example.
 pub use quorate_guest_macros::module;
 
 /// Gives the errors of a module names, codes and fields.

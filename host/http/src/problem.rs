@@ -152,3 +152,23 @@ impl IntoResponse for Problem {
         response
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn named_error_keeps_its_exact_fields() {
+        let json = |payload| {
+            let problem = Problem::invalid("no").module_error(4, payload);
+            serde_json::to_string(&problem).expect("a problem has JSON")
+        };
+        let named =
+            r#"{"error":"too-much","message":"no","fields":{"most":100000000000000000001}}"#;
+        let end = r#""code":4,"error":"too-much","fields":{"most":100000000000000000001}}"#;
+        assert!(json(named).ends_with(end), "{}", json(named));
+        for other in ["text", r#"["too-much",{}]"#, r#"{"error":"too-much","mess"#] {
+            assert!(json(other).ends_with(r#""code":4}"#), "{other}");
+        }
+    }
+}
