@@ -6,14 +6,14 @@
 //! A frame is created only when the connection has room for it. So frames never queue up behind a
 //! slow connection, and a command gets its id just when it is sent.
 
-mod attempts;
 mod commands;
-mod connection;
 mod delivery_tracker;
 mod endpoints;
 mod keep_alive;
+mod late_attempts;
 mod messages;
 mod pending_queries;
+mod reconnect;
 #[cfg(test)]
 mod session_test;
 
@@ -29,13 +29,13 @@ use tokio::{
 };
 
 use self::{
-    attempts::UnansweredAttempts,
     commands::{CallReply, Commands},
-    connection::RetryTarget,
     delivery_tracker::DeliveryTracker,
     endpoints::Endpoints,
     keep_alive::KeepAlive,
+    late_attempts::UnansweredAttempts,
     pending_queries::PendingQueries,
+    reconnect::RetryTarget,
 };
 use crate::{
     AttemptError, CallError, ClientEvent, ClientEventKind, CloseError, ConnectError,
@@ -209,8 +209,8 @@ impl Session {
             phase: SessionPhase::Disconnected,
             endpoints: Endpoints::new(config.endpoints.clone()),
             failures: 0,
-            backoff: Backoff::new(connection::RECONNECT_PAUSE_MAX),
-            open_timeout: connection::OPEN_TIMEOUT_MIN,
+            backoff: Backoff::new(reconnect::RECONNECT_PAUSE_MAX),
+            open_timeout: reconnect::OPEN_TIMEOUT_MIN,
             last_error: AttemptError::Pending,
             creation_key: randomness::creation_key(&mut *randomness),
             credentials: config.resume,

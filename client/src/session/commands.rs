@@ -17,7 +17,7 @@ use quorate_protocol::{
 };
 use tokio::{sync::oneshot, time::Instant};
 
-use super::connection::RetryTarget;
+use super::reconnect::RetryTarget;
 use crate::{
     AppliedCommand, CallError, CallRejection, NotAppliedReason, SessionEndReason,
     randomness::{Backoff, Randomness},

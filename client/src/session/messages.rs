@@ -10,9 +10,9 @@ use tokio::time::Instant;
 
 use super::{
     Session, SessionAction, SessionCredentials, SessionPhase,
-    connection::{RECONNECT_PAUSE_MAX, RetryTarget},
     delivery_tracker::Delivery,
     keep_alive::KeepAlive,
+    reconnect::{RECONNECT_PAUSE_MAX, RetryTarget},
 };
 use crate::{AttemptError, ClientEventKind, SessionEndReason, Topology};
 

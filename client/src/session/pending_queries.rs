@@ -13,7 +13,7 @@ use quorate_protocol::{
 };
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{commands::RESEND_PAUSE_MAX, connection::RetryTarget};
+use super::{commands::RESEND_PAUSE_MAX, reconnect::RetryTarget};
 use crate::{
     CallError, CallRejection, NotAppliedReason, QueryAnswer, Topology,
     randomness::{Backoff, Randomness},

@@ -3,16 +3,16 @@
 //! Every node serves the API as a client of the cluster: it sends commands and queries to the leader over
 //! the client protocol. So it does not matter which node a program uses.
 //!
-//! [`server`] and [`pages`] also serve the admin API.
+//! [`server`] and [`cors`] also serve the admin API.
 //!
 //! This crate is internal: its API may change in any release.
 
 mod api;
 mod calls;
 mod cluster;
+pub mod cors;
 mod leader_client;
 mod limits;
-pub mod pages;
 mod payloads;
 mod problem;
 mod schema;

@@ -7,6 +7,7 @@
 //! `[genesis]` configures a new cluster, not this node. A running cluster ignores it.
 
 mod diagnose;
+mod join_token;
 mod load;
 mod validate;
 mod values;
@@ -19,10 +20,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use diagnose::{Error, Problem};
+pub use join_token::JoinToken;
 pub use load::{Layers, Loaded, Origin, Override, Setting, environment, load};
 pub use values::{
-    BindAddress, Builtin, Endpoint, HostPort, JoinToken, ModuleSource, Peers, Size, TimeoutRange,
-    ValueError,
+    BindAddress, Builtin, Endpoint, HostPort, ModuleSource, Peers, Size, TimeoutRange, ValueError,
 };
 
 /// The text that `quorate config default` prints.

@@ -27,6 +27,7 @@ mod file_header;
 mod flush;
 mod memtable;
 mod open;
+mod options;
 mod receive;
 mod scrub;
 mod snapshot;
@@ -36,7 +37,8 @@ mod view;
 
 pub use file_header::{FORMAT, Membership, StateProgress};
 use open::OpenCheck;
-pub use open::{OpenError, Options};
+pub use open::OpenError;
+pub use options::Options;
 pub use quorate_core::snapshot::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use receive::{ReceiveError, ReceivedSnapshot, SnapshotReceiver};
 pub use snapshot::{SnapshotError, SnapshotReader, StateSnapshot};

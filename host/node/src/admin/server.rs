@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Router, middleware};
-use quorate_http::pages::{check_host, check_origin};
+use quorate_http::cors::{check_host, check_origin};
 use quorate_http::server::{ByteStream, Handshake, HttpServer, ServerOptions};
 use quorate_runtime::drive::Driver;
 use tokio::net::TcpStream;
