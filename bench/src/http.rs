@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use crate::closed_loop::{self, Connection, Phase, Request, VALUE, WARM_UP, random_sets};
 use crate::cluster;
-use crate::load::LibrarySession;
+use crate::load::{self, LibrarySession};
 
 /// Keys that are set.
 const KEYS: u64 = 100_000;
@@ -19,7 +19,7 @@ const KEYS: u64 = 100_000;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Arguments {
     /// Commands in flight. Each number is measured.
-    #[arg(long, value_delimiter = ',', default_value = "1,64")]
+    #[arg(long, value_delimiter = ',', default_value = "1,256")]
     in_flight: Vec<usize>,
     /// Seconds of each measurement
     #[arg(long, default_value_t = 8)]
@@ -35,31 +35,42 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     let leader = cluster.wait_for_leader().await?;
     let api = cluster.http_address(leader).to_string();
     let endpoints = cluster.endpoints().join(",");
-    println!("{:>9} {:>12} {:>12} {:>7}", "in flight", "HTTP ops/s", "client ops/s", "ratio");
+    println!("in flight   HTTP: ops/s  CPU µs  MiB   client: ops/s  CPU µs   ratio");
     for &in_flight in &arguments.in_flight {
         for _ in 0..arguments.rounds {
             // A connection has one HTTP request in flight.
-            let http = measure::<HttpConnection>(&api, in_flight, in_flight, arguments).await?;
-            let client = measure::<LibrarySession>(&endpoints, in_flight, 8, arguments).await?;
+            let (http, http_cpu) =
+                measure::<HttpConnection>(&cluster, &api, in_flight, in_flight, arguments).await?;
+            let memory = load::resident(&cluster)? >> 20;
+            let (client, client_cpu) =
+                measure::<LibrarySession>(&cluster, &endpoints, in_flight, 8, arguments).await?;
             let ratio = http / client;
-            println!("{in_flight:>9} {http:>12.0} {client:>12.0} {ratio:>7.2}");
+            println!(
+                "{in_flight:>9} {http:>13.0} {http_cpu:>7.0} {memory:>4} {client:>15.0} \
+                 {client_cpu:>7.0} {ratio:>7.2}"
+            );
         }
     }
     cluster::check_equal(&cluster).await
 }
 
-/// Returns the commands per second.
+/// Returns the commands per second, and the CPU time of all nodes for each, in microseconds.
 async fn measure<C: Connection>(
+    cluster: &Cluster,
     address: &str,
     in_flight: usize,
     connections: usize,
     arguments: &Arguments,
-) -> Result<f64> {
+) -> Result<(f64, f64)> {
     let phase = Arc::new(Phase::default());
     let sets = |n| random_sets(n, KEYS);
     let load = closed_loop::start::<C, _, _>(address, in_flight, connections, &phase, sets).await?;
-    let seconds = phase.run(WARM_UP, Duration::from_secs(arguments.seconds)).await;
-    Ok(closed_loop::total(load).await?.count() / seconds)
+    tokio::time::sleep(WARM_UP).await;
+    let cpu_before = load::cpu(cluster)?;
+    let seconds = phase.run(Duration::ZERO, Duration::from_secs(arguments.seconds)).await;
+    let cpu = load::cpu(cluster)? - cpu_before;
+    let count = closed_loop::total(load).await?.count();
+    Ok((count / seconds, cpu.as_micros() as f64 / count))
 }
 
 /// A connection to the HTTP API that is used for one request after the other.
@@ -81,9 +92,10 @@ impl Connection for HttpConnection {
             Request::Set(key) => ("call/set", format!(r#"{{"key":"{key}","value":"{VALUE}"}}"#)),
             Request::Get(key) => ("query/get", format!(r#"{{"key":"{key}"}}"#)),
         };
-        let length = body.len();
+        let (length, key) = (body.len(), fastrand::u128(..));
         let text = format!(
-            "POST /v1/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: {length}\r\n\r\n{body}"
+            "POST /v1/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\nIdempotency-Key: {key:x}\r\n\
+             Content-Length: {length}\r\n\r\n{body}"
         );
         self.request = (number, text);
         Ok(())

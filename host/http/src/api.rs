@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
@@ -24,13 +24,12 @@ use tokio::sync::{Semaphore, watch};
 use crate::cluster::Cluster;
 use crate::leader_client::LeaderClient;
 use crate::limits::{ApiLimits, Counted};
-use crate::pages::{check_host, check_origin};
 use crate::problem::{Applied, EarlierSender, Problem};
 use crate::server::{
     ByteStream, ConnectionServer, Handshake, HttpServer, REQUEST_TIME_MAX, ServerOptions, Surplus,
 };
 use crate::streams::Streams;
-use crate::{calls, schema, streams};
+use crate::{calls, cors, schema, streams};
 
 /// Replaces the rest of a request's time when the node stops. The server waits a little longer.
 const STOP_TIME_MAX: Duration = Duration::from_millis(2500);
@@ -42,10 +41,6 @@ const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(15);
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// Limit of the bodies of all running requests.
 const BODY_BYTES_TOTAL: usize = 128 << 20;
-/// Headers that pages of other servers may send and read.
-const SENT_HEADERS: &str = "authorization, content-type, idempotency-key, last-event-id, \
-                            quorate-capability, quorate-session";
-const READ_HEADERS: &str = "quorate-index, quorate-module, quorate-session, retry-after";
 
 /// Returns the client with a token. `None` stands for a request without a token. The error says why the
 /// request is refused.
@@ -258,11 +253,7 @@ fn router(api: Arc<Api>) -> Router {
         })
         // `limit_bodies` has checked the length.
         .layer(DefaultBodyLimit::disable())
-        .layer(middleware::from_fn_with_state(Arc::clone(&api), limit_bodies))
-        .layer(middleware::from_fn_with_state(Arc::clone(&api), limit_time))
-        .layer(middleware::from_fn_with_state(Arc::clone(&api), check_sender))
-        .layer(middleware::from_fn(consider_earlier_attempts))
-        .layer(middleware::from_fn_with_state(Arc::clone(&api), measure))
+        .layer(middleware::from_fn_with_state(Arc::clone(&api), handle))
         .with_state(api)
 }
 
@@ -300,9 +291,16 @@ fn route(request: &Request) -> &'static str {
     routes.into_iter().find(|route| Some(*route) == name).unwrap_or("other")
 }
 
-async fn measure(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
-    let (route, began) = (Slug(route(&request)), api.driver.now());
-    let response = next.run(request).await;
+/// Checks, limits and measures each request. These steps share one layer, because each layer of a router
+/// costs allocations for every request.
+async fn handle(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+    let (route, began) = (route(&request), api.driver.now());
+    let may_be_repeat = route == "call" && request.headers().contains_key(calls::KEY_HEADER);
+    let mut response = check_sender(&api, request, next).await;
+    if may_be_repeat {
+        consider_earlier_attempts(&mut response);
+    }
+    let route = Slug(route);
     let (metrics, status) = (api.metrics(), response.status().as_u16());
     metrics.http_requests.get_or_create(&HttpOutcome { route, status }).inc();
     let elapsed = api.driver.now().saturating_duration_since(began);
@@ -312,21 +310,18 @@ async fn measure(State(api): State<Arc<Api>>, request: Request, next: Next) -> R
 
 /// Corrects `applied` in every problem of a command whose client has sent an idempotency key. The request
 /// may be a repeat.
-async fn consider_earlier_attempts(request: Request, next: Next) -> Response {
-    let has_key = route(&request) == "call" && request.headers().contains_key(calls::KEY_HEADER);
-    let mut response = next.run(request).await;
-    if has_key && let Some(problem) = response.extensions_mut().remove::<Problem>() {
+fn consider_earlier_attempts(response: &mut Response) {
+    if let Some(problem) = response.extensions_mut().remove::<Problem>() {
         let problem = problem.after_earlier_attempts(EarlierSender::Client);
         *response.body_mut() = problem.into_response().into_body();
         response.headers_mut().remove(header::CONTENT_LENGTH);
     }
-    response
 }
 
-async fn limit_time(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+async fn limit_time(api: &Api, request: Request, next: Next) -> Response {
     tokio::select! {
         biased;
-        response = next.run(request) => response,
+        response = limit_bodies(api, request, next) => response,
         () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => {
             let (status, title) = (StatusCode::GATEWAY_TIMEOUT, "the request took too long");
             let detail = "if it was a command, it may have been applied";
@@ -379,6 +374,7 @@ impl ApiClient {
 
 /// Passes a request on with its client. An error says why the token is refused.
 async fn pass_on(
+    api: &Api,
     client: Result<ApiClient, &'static str>,
     mut request: Request,
     next: Next,
@@ -386,7 +382,7 @@ async fn pass_on(
     match client {
         Ok(client) => {
             request.extensions_mut().insert(client);
-            next.run(request).await
+            limit_time(api, request, next).await
         }
         Err(reason) => {
             let (status, title) = (StatusCode::UNAUTHORIZED, "the token is missing or wrong");
@@ -398,7 +394,7 @@ async fn pass_on(
 
 /// Receives the body of a request. Refuses the request if the bodies of all requests need too much
 /// memory, or if its connection is one too many.
-async fn limit_bodies(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+async fn limit_bodies(api: &Api, request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
     let mut frames = body.into_data_stream();
     let mut body = Vec::new();
@@ -439,74 +435,27 @@ fn token(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Refuses clients with a wrong token, and web pages except those that the operator has allowed.
-async fn check_sender(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
+async fn check_sender(api: &Api, request: Request, next: Next) -> Response {
     let ApiOptions { own_name, origins, clients, .. } = &api.options;
     let headers = request.headers();
     let token = token(headers).map(str::to_owned);
     let caller = clients(token.as_deref());
     // Without keys, a node accepts every token.
     let has_own_token = token.is_some() && caller != Ok(None);
-    if let Err(problem) = check_page(headers, has_own_token, own_name, origins) {
+    if let Err(problem) = cors::check_page(headers, has_own_token, own_name, origins) {
         return problem.into_response();
     }
     let client = caller.map(|caller| ApiClient { caller, token });
-    let Some(origin) = headers.get(header::ORIGIN).cloned() else {
-        return pass_on(client, request, next).await;
-    };
-    let mut response = if request.method() == Method::OPTIONS {
-        let allowed = [
-            (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST"),
-            (header::ACCESS_CONTROL_ALLOW_HEADERS, SENT_HEADERS),
-            (header::ACCESS_CONTROL_MAX_AGE, "3600"),
-        ];
-        (StatusCode::NO_CONTENT, allowed).into_response()
+    let origin = headers.get(header::ORIGIN).cloned();
+    let mut response = if origin.is_some() && request.method() == Method::OPTIONS {
+        cors::preflight()
     } else {
-        pass_on(client, request, next).await
+        pass_on(api, client, request, next).await
     };
-    let headers = response.headers_mut();
-    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-    headers.insert(header::VARY, HeaderValue::from_static("origin"));
-    let exposed = HeaderValue::from_static(READ_HEADERS);
-    headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, exposed);
-    response
-}
-
-/// Fails for a web page that may not use this node. `has_own_token` is false if there is no token, or if
-/// this node accepts any token.
-fn check_page(
-    headers: &HeaderMap,
-    has_own_token: bool,
-    own_name: &str,
-    origins: &[String],
-) -> Result<(), Problem> {
-    let mut is_listed = false;
-    let checked = check_origin(headers, |origin| {
-        is_listed = is_allowed(origins, origin);
-        is_listed
-    });
-    checked.map_err(|page| {
-        let detail = format!("{page}; `http.origins` in the configuration lists those that may");
-        let title = "a web page may not do this";
-        Problem::new(StatusCode::FORBIDDEN, "foreign-page", title, detail)
-    })?;
-    // A foreign page cannot know the token of a client. Behind a proxy, the node may have any name.
-    if is_listed || has_own_token {
-        return Ok(());
+    if let Some(origin) = origin {
+        cors::allow(origin, &mut response);
     }
-    check_host(headers, own_name).map_err(|host| {
-        let detail = format!("{host}; use its IP address, or set `listen.advertise-admin`");
-        let title = "the node has another name";
-        Problem::new(StatusCode::FORBIDDEN, "foreign-host", title, detail)
-    })
-}
-
-/// Returns true if `origins` has this origin, with its port or with none.
-fn is_allowed(origins: &[String], origin: &str) -> bool {
-    let without_port = match origin.rsplit_once(':') {
-        Some((server, port)) if port.parse::<u16>().is_ok() => server,
-        _ => origin,
-    };
-    origins.iter().any(|allowed| allowed == origin || allowed == without_port)
+    response
 }
 
 #[cfg(test)]
@@ -615,40 +564,5 @@ mod tests {
         let requests = requests.map(|_| Box::pin(request()));
         let (response, ..) = futures::future::select_all(requests).await;
         assert!(response.contains("other requests need the memory"), "{response}");
-    }
-
-    #[test]
-    fn origin_without_a_port_stands_for_all_ports() {
-        let origins = ["http://localhost".to_owned(), "https://shop.example:8443".to_owned()];
-        for (origin, expected) in [
-            ("http://localhost", true),
-            ("http://localhost:5173", true),
-            ("https://localhost:5173", false),
-            ("http://localhost.evil.example", false),
-            ("https://shop.example:8443", true),
-            ("https://shop.example", false),
-            ("null", false),
-        ] {
-            assert_eq!(is_allowed(&origins, origin), expected, "{origin}");
-        }
-    }
-
-    #[test]
-    fn only_listed_pages_may_use_a_node_behind_a_proxy() {
-        let origins = ["https://shop.example".to_owned()];
-        let is_accepted_with = |has_own_token, values: &[(header::HeaderName, &'static str)]| {
-            let values =
-                values.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value)));
-            check_page(&values.collect(), has_own_token, "server-1", &origins).is_ok()
-        };
-        let is_accepted = |values: &[_]| is_accepted_with(false, values);
-        let proxy = (header::HOST, "api.example");
-        // Browsers ask for permission without the token.
-        assert!(is_accepted(&[proxy.clone(), (header::ORIGIN, "https://shop.example")]));
-        assert!(is_accepted_with(true, std::slice::from_ref(&proxy)));
-        assert!(!is_accepted(&[(header::HOST, "api.example")]));
-        // The page of an attacker whose name resolves to this node.
-        assert!(!is_accepted(&[proxy, (header::ORIGIN, "http://api.example")]));
-        assert!(is_accepted(&[(header::HOST, "server-1:7450")]));
     }
 }

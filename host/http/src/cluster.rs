@@ -73,7 +73,7 @@ impl Cluster {
     /// Returns the client address of the leader, if this node knows it.
     pub(crate) fn leader(&self) -> Option<String> {
         let leader = self.consensus.leadership().leader?;
-        self.consensus.members().remove(&leader).map(|member| member.client)
+        self.consensus.client_address(leader)
     }
 
     /// Returns the client addresses of all nodes.

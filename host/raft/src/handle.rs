@@ -346,6 +346,13 @@ impl Consensus {
         metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect()
     }
 
+    /// Returns the address at which a member serves clients.
+    pub fn client_address(&self, node: NodeId) -> Option<String> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        Some(metrics.membership_config.get_node(&node)?.client.clone())
+    }
+
     /// Returns true if this node leads, and a majority has acknowledged that less than `age_max`
     /// ago.
     pub fn is_quorum_fresh(&self, age_max: Duration) -> bool {
