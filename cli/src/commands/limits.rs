@@ -85,6 +85,47 @@ fn format_limits(limits: &LimitsInfo) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
+fn parse_change(text: &str) -> Result<LimitChange, String> {
+    let (name, value) =
+        text.split_once('=').ok_or("expected NAME=VALUE, such as sessions-max=1000")?;
+    let limit = LIMIT_SPECS
+        .iter()
+        .find(|limit| limit.name == name)
+        .ok_or_else(|| format!("there is no limit {name}; `quorate limits show` lists them"))?;
+    let value = parse_value(value, limit.unit)?;
+    if !(limit.min..=limit.max).contains(&value) {
+        let [min, max] = [limit.min, limit.max].map(|value| format_value(value, limit.unit));
+        return Err(format!("{name} must be from {min} to {max}"));
+    }
+    Ok(LimitChange { name: limit.name, value })
+}
+
+fn parse_value(text: &str, unit: LimitUnit) -> Result<u64, String> {
+    match unit {
+        LimitUnit::Count => text
+            .replace('_', "")
+            .parse()
+            .map_err(|_| format!("expected a number, such as 1000 or 1_000, not {text:?}")),
+        LimitUnit::Bytes => text.parse::<Size>().map(Size::get).map_err(|error| error.to_string()),
+        LimitUnit::Milliseconds => {
+            let time = humantime::parse_duration(text)
+                .map_err(|_| format!("expected a time with a unit, such as 2m, not {text:?}"))?;
+            u64::try_from(time.as_millis()).map_err(|_| format!("{text} is too long"))
+        }
+    }
+}
+
+/// Formats a value such that [`parse_value`] accepts it.
+fn format_value(value: u64, unit: LimitUnit) -> String {
+    match unit {
+        LimitUnit::Count => value.to_string(),
+        LimitUnit::Bytes => Size::bytes(value).to_string(),
+        LimitUnit::Milliseconds => {
+            humantime::format_duration(std::time::Duration::from_millis(value)).to_string()
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use quorate_core::limits::Limits;
@@ -125,47 +166,6 @@ mod tests {
                 let text = format_value(value, limit.unit);
                 assert_eq!(parse_value(&text, limit.unit), Ok(value), "{text}");
             }
-        }
-    }
-}
-
-fn parse_change(text: &str) -> Result<LimitChange, String> {
-    let (name, value) =
-        text.split_once('=').ok_or("expected NAME=VALUE, such as sessions-max=1000")?;
-    let limit = LIMIT_SPECS
-        .iter()
-        .find(|limit| limit.name == name)
-        .ok_or_else(|| format!("there is no limit {name}; `quorate limits show` lists them"))?;
-    let value = parse_value(value, limit.unit)?;
-    if !(limit.min..=limit.max).contains(&value) {
-        let [min, max] = [limit.min, limit.max].map(|value| format_value(value, limit.unit));
-        return Err(format!("{name} must be from {min} to {max}"));
-    }
-    Ok(LimitChange { name: limit.name, value })
-}
-
-fn parse_value(text: &str, unit: LimitUnit) -> Result<u64, String> {
-    match unit {
-        LimitUnit::Count => text
-            .replace('_', "")
-            .parse()
-            .map_err(|_| format!("expected a number, such as 1000 or 1_000, not {text:?}")),
-        LimitUnit::Bytes => text.parse::<Size>().map(Size::get).map_err(|error| error.to_string()),
-        LimitUnit::Milliseconds => {
-            let time = humantime::parse_duration(text)
-                .map_err(|_| format!("expected a time with a unit, such as 2m, not {text:?}"))?;
-            u64::try_from(time.as_millis()).map_err(|_| format!("{text} is too long"))
-        }
-    }
-}
-
-/// Formats a value such that [`parse_value`] accepts it.
-fn format_value(value: u64, unit: LimitUnit) -> String {
-    match unit {
-        LimitUnit::Count => value.to_string(),
-        LimitUnit::Bytes => Size::bytes(value).to_string(),
-        LimitUnit::Milliseconds => {
-            humantime::format_duration(std::time::Duration::from_millis(value)).to_string()
         }
     }
 }

@@ -17,6 +17,8 @@ struct Price {
     cents: u64,
 }
 
+type Contents = (Vec<(u32, u64)>, u64, u64);
+
 struct One;
 
 #[module(name = "shop", collections(EUROS, STOCK, RUNS))]
@@ -37,7 +39,7 @@ struct Two;
 impl Two {
     /// Returns the articles with their cents in order of the index, the whole stock, and the runs.
     #[query]
-    fn contents(cx: &ReadContext) -> Result<(Vec<(u32, u64)>, u64, u64)> {
+    fn contents(cx: &ReadContext) -> Result<Contents> {
         let rows = PRICES.range_by(cx, &BY_CENTS, ..).map(|row| row.map(|(id, it)| (id, it.cents)));
         let stock = STOCK.iter(cx).map(|entry| Ok(entry?.1)).sum::<Result<_>>()?;
         Ok((rows.collect::<Result<_>>()?, stock, RUNS.last(cx)?))

@@ -67,7 +67,7 @@ fn effects_of_the_migration_wait_for_the_preparation() {
     assert_eq!(machine.visible_data()[&b"k"[..]], b"v");
     finish(&mut machine);
     assert_eq!(machine.value(b"k").unwrap(), b"migrated");
-    assert!(machine.value(b"first").and(machine.value(b"last")).is_some());
+    assert!(machine.value(b"first").is_some() && machine.value(b"last").is_some());
     assert_eq!(machine.outbox(1)[1].1, b"news");
     assert_eq!(machine.timer(TimerEvent::Module(b"new")).unwrap().due_us, 7);
     assert!(machine.timer(TimerEvent::Module(b"t")).is_none());
