@@ -50,6 +50,8 @@ Examples:
 const KEYS: &str = "keys";
 /// Distance from the first client port to the first port for HTTP.
 const HTTP_PORT_OFFSET: u16 = 50;
+/// The quick builds of `--watch` use two to three times the fuel of a build for production.
+const WATCH_FUEL_FACTOR: u64 = 4;
 
 #[derive(Debug, Args)]
 #[cfg_attr(test, derive(Default))]
@@ -211,6 +213,9 @@ fn config(args: &DevArgs, id: u16, data: &Path) -> Config {
     config.cluster.peers = Peers((1..=nodes).map(peer).collect::<BTreeMap<_, _>>());
     config.security.identity = args.secure.then(|| data.join(KEYS).join(node_name(u64::from(id))));
     config.gateway.accept_version_1 = true;
+    if args.watch {
+        config.genesis.fuel_per_command *= WATCH_FUEL_FACTOR;
+    }
     if let Some(module) = &args.module {
         config.genesis.module = module.clone();
     }
