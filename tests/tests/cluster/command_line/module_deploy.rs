@@ -132,7 +132,8 @@ async fn commands_are_answered_by_the_active_version_during_deploy_and_rollback(
         tokio::task::block_in_place(|| json(cluster_ref, arguments))
     };
     let second = files.write("two.wasm", &Tally::second().wasm());
-    let report = under_load(&["module", "deploy", &second, "--dry-run"]).await;
+    // All responses contain the version, so they differ, and `--dry-run` would fail.
+    let report = under_load(&["module", "deploy", &second, "--plan"]).await;
     assert_eq!(report["transition"], json!("migrate"));
     assert_eq!(report["migration"]["outcome"], json!("success"));
     assert_eq!(report["migration"]["keys-before"], json!(SESSIONS.to_string()));
