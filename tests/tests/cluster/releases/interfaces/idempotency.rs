@@ -5,7 +5,6 @@
 
 use std::fs;
 
-use quorate_node::admin::unhex;
 use quorate_tests::{Cluster, Settings};
 use serde_json::{Value, json};
 
@@ -32,7 +31,7 @@ async fn check_hashes(client: Option<&str>) {
         assert_eq!(code, 200, "{answer}");
         let log = fs::read(cluster.data_dir(node).join(quorate_storage::log::FILE)).unwrap();
         for name in ["key-hash", "fingerprint"] {
-            let hash = unhex(text(name)).unwrap();
+            let hash = hex::decode(text(name)).unwrap();
             assert!(log.windows(hash.len()).any(|bytes| bytes == hash), "another {name}: {case}");
         }
     }
