@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use anyhow::Context as _;
+use futures::future::BoxFuture;
 use quorate_core::state::StateView as _;
 use quorate_runtime::drive::Driver;
 use quorate_storage::file_disk::FileDisk;
