@@ -260,7 +260,12 @@ fn work_queue_keeps_the_data_of_386b63d_in_both_directions() {
         queue.deploy(directory, "").unwrap();
         assert_eq!([1, 2, 3].map(|id| queue.job(id)), jobs);
     }
-    assert_eq!((queue.sim.state(), queue.sim.machine().timers()), (data, timers));
+    // A deployment starts the lease of the running job again, by a timer.
+    queue.sim.advance(Duration::from_millis(1));
+    assert_eq!(queue.sim.state(), data);
+    let (before, after) = (timers.unwrap(), queue.sim.machine().timers().unwrap());
+    assert_eq!((after.len(), &after[0].1), (1, &before[0].1));
+    assert!(after[0].0 > before[0].0);
 }
 
 #[test]
