@@ -140,10 +140,8 @@ impl<'a> Direction<'a> {
         for (position, variant) in sent_variants.into_iter().enumerate() {
             let trial = self.trial(kind, &variant.variant.schema);
             let find = |name: &str| received_variants.iter().position(|it| it.name == name);
-            let has_alias =
-                |it: &Operation<'_>| it.variant.aliases.iter().any(|it| it == variant.name);
             let renamed = || {
-                let declared = received_variants.iter().position(has_alias);
+                let declared = received_variants.iter().position(|it| it.has_name(variant.name));
                 declared
                     .or_else(|| find(trial.name.as_deref()?))
                     .filter(|_| kind.is_sent_by_client())
@@ -164,6 +162,10 @@ impl<'a> Direction<'a> {
             let renamed = note(Impact::Safe, format!("is an old name of `{}`", known.name));
             let renamed = renamed.filter(|_| known.name != variant.name);
             changes.add(noun, variant.name, problem.or(renamed));
+            for alias in variant.variant.aliases.iter().filter(|it| !known.has_name(it)) {
+                let is_gone = breaks(format!("is no longer an old name of `{}`", known.name));
+                changes.add(noun, alias, is_gone.filter(|_| kind.is_sent_by_client()));
+            }
             pairs.push((variant, known));
         }
         for variant in received_variants.iter().filter(|_| kind.is_sent_by_client()) {

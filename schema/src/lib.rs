@@ -108,6 +108,13 @@ pub struct Operation<'a> {
     pub variant: &'a Variant,
 }
 
+impl Operation<'_> {
+    /// Returns true for its name, and for each old name that the module declares.
+    pub fn has_name(&self, name: &str) -> bool {
+        self.name == name || self.variant.aliases.iter().any(|alias| alias == name)
+    }
+}
+
 impl Schema {
     /// Parses the JSON of a schema.
     ///

@@ -189,7 +189,7 @@ pub(crate) fn next_words<'a>(
             (operation.name.to_owned(), operation.variant.description.as_deref())
         })),
         Some(_) => {
-            let operation = operations.iter().find(|operation| operation.name == arguments[0]);
+            let operation = operations.iter().find(|operation| operation.has_name(&arguments[0]));
             let fields = operation.and_then(|operation| schema.fields(operation.argument?));
             let others: Vec<_> = arguments[1..].iter().filter(|other| *other != current).collect();
             // For `key=`, bash gives only `key`. The next word is the value.
@@ -216,9 +216,14 @@ pub(crate) fn to_json(
 ) -> Result<Box<RawValue>> {
     let (name, values) = arguments.split_first().expect("the caller has seen the name");
     let operations = schema.operations(kind.payload(schema));
-    let Some(operation) = operations.iter().find(|operation| operation.name == name) else {
+    let Some(operation) = operations.iter().find(|operation| operation.has_name(name)) else {
         let names = operations.iter().map(|operation| operation.name);
         let text = format!("{} has no {} `{name}`", schema.name, kind.noun());
+        let other = if kind == CallKind::Command { CallKind::Query } else { CallKind::Command };
+        if schema.operations(other.payload(schema)).iter().any(|it| it.has_name(name)) {
+            let text = format!("{text}; it is a {}", other.noun());
+            return Err(CliError::input(text).hint(format!("use `{} {name}`", other.program())));
+        }
         return Err(CliError::input(text + &suggestion(name, names)).hint(format!(
             "`{}` lists the {}",
             kind.program(),
@@ -355,6 +360,7 @@ mod tests {
             ("set key=a", "set also needs value=TEXT"),
             ("set key=a key=b value=1", "the field `key` is there twice"),
             ("set a 1", "expected FIELD=VALUE, not `a`"),
+            ("get key=a", "kv has no command `get`; it is a query"),
             ("sett key=a", "kv has no command `sett`; did you mean `set`?"),
         ] {
             assert_eq!(converted(KV, CallKind::Command, line), json, "{line}");
@@ -373,6 +379,17 @@ mod tests {
         ] {
             assert_eq!(converted(COUNTER, CallKind::Command, line), json, "{line}");
         }
+    }
+
+    #[test]
+    fn old_name_of_a_command_is_accepted() {
+        let command = serde_json::json!({"oneOf": [{"const": "close", "x-aliases": ["end"]}, {"const": "open"}]});
+        let mut document =
+            Schema::of_module(KV).expect("it is valid").expect("there is one").document().clone();
+        document["command"] = command;
+        let schema = Schema::parse(document.to_string().as_bytes()).expect("the schema is valid");
+        let json = to_json(&schema, CallKind::Command, &["end".to_owned()]).expect("it is known");
+        assert_eq!(json.get(), r#""end""#);
     }
 
     #[test]

@@ -340,6 +340,12 @@ fn each_command_keeps_its_own_result() {
     let aliased = json!({ "oneOf": [{ "const": "c", "x-aliases": ["a"] }, { "const": "b" }] });
     let renamed = module(aliased, json!({ "c": text, "b": number }));
     assert_eq!(between_schemas(&old, &renamed), ["safe command a is an old name of `c`"]);
+    assert_eq!(between_schemas(&renamed, &renamed), [""; 0]);
+    let without_alias = module(json!({ "enum": ["c", "b"] }), json!({ "c": text, "b": number }));
+    assert_eq!(
+        between_schemas(&renamed, &without_alias),
+        ["breaks command a is no longer an old name of `c`"]
+    );
 
     let tagged = |returns| {
         let command = json!({ "oneOf": [{ "const": "a", "x-returns": returns }] });

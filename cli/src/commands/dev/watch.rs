@@ -157,10 +157,19 @@ impl<'a, P: Project> Watch<'a, P> {
 
     /// Reports that the data does not fit, and asks the user. Saving a file takes the question back.
     async fn may_start_empty(&self, error: CliError) -> bool {
-        self.report(&error.hint(
-            "the data does not fit the new code. To keep the data, change the code, or increase the\n\
-             state version and write a migration (docs/upgrading.md)",
-        ));
+        self.report(&match error.slug() {
+            Slug::ModuleMigrationFailed => error.hint(
+                "to keep the data, correct the migration or the index, or first correct the rows with a\n\
+                 command of the running module (docs/upgrading.md)",
+            ),
+            Slug::ModuleStateVersion => error.hint(
+                "to keep the data, add a `#[migrate]` from the running state version (docs/upgrading.md)",
+            ),
+            _ => error.hint(
+                "the data does not fit the new code. To keep the data, change the code, or increase the\n\
+                 state version and write a migration (docs/upgrading.md)",
+            ),
+        });
         if self.options.yes {
             eprintln!("deleting the data, because of --yes");
             return true;
