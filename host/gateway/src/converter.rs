@@ -22,6 +22,8 @@ use crate::module_queries::DEADLINE_TICKS;
 const SHORT_BYTES_MAX: usize = 16 << 10;
 /// The shared instance is dropped after this time without a conversion.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(1);
+/// A module may never free its memory, so an instance does only so many conversions.
+const CONVERSIONS_PER_INSTANCE: usize = 256;
 
 /// Errors of converting a payload to JSON or back.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -196,9 +198,9 @@ async fn serve(engine: Arc<Engine>, mut queue: mpsc::UnboundedReceiver<QueuedCon
             }
         };
         let _ = reply.send(first.run(&mut runner));
-        while let Ok(Some((conversion, reply))) =
-            tokio::time::timeout(IDLE_TIME_MAX, queue.recv()).await
-        {
+        for _ in 1..CONVERSIONS_PER_INSTANCE {
+            let received = tokio::time::timeout(IDLE_TIME_MAX, queue.recv()).await;
+            let Ok(Some((conversion, reply))) = received else { break };
             if (conversion.module, &conversion.limits) != (first.module, &first.limits) {
                 next = Some((conversion, reply));
                 break;
