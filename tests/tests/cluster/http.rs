@@ -274,7 +274,7 @@ async fn each_spelling_of_a_request_has_the_same_effect() {
         assert_eq!(post("/v1/call/reset", "", body).await, (200, json!(0)), "{body}");
     }
     let (_, problem) = post("/v1/call", "", r#"{"add":"5"}"#).await;
-    assert!(problem["detail"].as_str().unwrap().ends_with("in the field `add`"), "{problem}");
+    assert!(problem["detail"].as_str().unwrap().ends_with("expected u64"), "{problem}");
 }
 
 #[tokio::test]

@@ -272,6 +272,8 @@ async fn operators_have_the_rights_of_their_certificate() {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
+    // With only one subscriber, another test that reaches a log line first would disable it for all threads.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _logging = tracing::subscriber::set_default(subscriber.finish());
 
     let (authority, foreign) = (Authority::new(), Authority::new());
