@@ -360,7 +360,7 @@ mod tests {
             ("set key=a", "set also needs value=TEXT"),
             ("set key=a key=b value=1", "the field `key` is there twice"),
             ("set a 1", "expected FIELD=VALUE, not `a`"),
-            ("get key=a", "kv has no command `get`; it is a query"),
+            ("range limit=5", "kv has no command `range`; it is a query"),
             ("sett key=a", "kv has no command `sett`; did you mean `set`?"),
         ] {
             assert_eq!(converted(KV, CallKind::Command, line), json, "{line}");
