@@ -62,7 +62,7 @@ async fn examples_in_the_help_of_module_commands_work() {
     try_examples(&["limits", "show"], all);
     try_examples(&["limits", "set"], all);
     try_examples(&["snapshot", "save"], all);
-    assert_eq!(ran, 20);
+    assert_eq!(ran, 21);
     let list = json(&cluster, &["module", "list"]);
     let versions: Vec<&str> = list["history"]
         .as_array()
