@@ -124,7 +124,9 @@ async fn exchange(
 /// the operator's side of the handshake has ended.
 fn exchange_error(error: &hyper::Error) -> RequestError {
     let text = ErrorChain(error).to_string();
-    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref());
+    // If the alert arrives before the request is written, hyper wraps it in a second error.
+    let mut causes = std::iter::successors(std::error::Error::source(error), |it| it.source());
+    let cause = causes.find_map(|cause| cause.downcast_ref());
     RequestError::forbidden(match identity::get() {
         // The node has answered with an error of TLS.
         None if error.is_parse() => not_allowed(
