@@ -24,8 +24,8 @@ const SDK: [&str; 3] = ["guest-sdk", "sim", "client"];
 struct TemplateSource {
     /// Name of the template and of its module.
     name: &'static str,
-    /// Directory in `modules/`. The built-in `kv` and `work-queue` must keep their payloads and their old data,
-    /// which a new module does not need, so their templates are crates of their own.
+    /// Directory in `modules/`. The built-in `kv` and `work-queue` must keep their payloads and their old data.
+    /// A new module needs neither, so their templates are crates of their own.
     directory: &'static str,
     /// Description for the manifest of the new crate.
     description: &'static str,

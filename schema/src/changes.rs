@@ -49,7 +49,7 @@ impl fmt::Display for Change {
     }
 }
 
-/// One version of a module, as its clients see it.
+/// The codec, schema and conversions of one version of a module.
 #[derive(Clone, Copy)]
 pub struct Interface<'a> {
     /// Name of the codec in the manifest.

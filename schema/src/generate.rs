@@ -108,8 +108,8 @@ impl Schema {
         self.roots().for_each(|(place, ty)| visit(place, ty, visitor));
     }
 
-    /// Returns the type that a call of `operation` returns, and the variant of the response or answer
-    /// that contains it, if any.
+    /// Returns the type that a call of `operation` returns. If a variant of the response or answer
+    /// contains the type, returns this variant too.
     fn returned<'a>(
         &'a self,
         kind: Kind,

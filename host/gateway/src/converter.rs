@@ -1,7 +1,7 @@
 //! Converts between the JSON of clients and the payloads of the module. The module does the work.
 //!
-//! A new instance and a new thread cost far more than a usual conversion. So short payloads share one thread,
-//! which keeps its instance while it is in use.
+//! A new instance and a new thread cost far more than a usual conversion. So short payloads share one thread.
+//! The thread keeps its instance while conversions arrive.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
