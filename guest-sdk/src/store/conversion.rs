@@ -18,7 +18,7 @@ const CURSOR_PREFIX: &[u8] = b"\0conversion\0";
 /// [`Conversions::finished`] and [`Conversions::position`], and the number and cursor of the module's step.
 type SavedCursor = ((Vec<u8>, Position), u32, Vec<u8>);
 
-/// Whether all values are converted and the indexes are being repaired, and the next stored key.
+/// Progress of a conversion: true once only the repair of the indexes is left, and the next stored key.
 type Position = (bool, Vec<u8>);
 
 /// The conversions of a migration, during one step.
