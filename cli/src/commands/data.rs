@@ -1,0 +1,37 @@
+//! `quorate data` and its subcommands.
+
+mod export;
+mod get;
+pub(crate) mod list;
+mod source;
+
+use clap::Subcommand;
+
+use crate::client::online;
+use crate::error::Result;
+use crate::options::GlobalArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum DataCommand {
+    /// List the collections, or the keys and values of one
+    #[command(after_help = list::HELP)]
+    List(list::DataListArgs),
+    /// Print the value of a key
+    #[command(after_help = get::HELP)]
+    Get(get::DataGetArgs),
+    /// Print all keys and values, as lines of JSON
+    #[command(after_help = export::HELP)]
+    Export(export::DataExportArgs),
+}
+
+pub(crate) fn run(command: &DataCommand, options: &GlobalArgs) -> Result {
+    match command {
+        DataCommand::List(args) => online(list::run(args, options), options),
+        DataCommand::Get(args) => online(get::run(args, options), options),
+        DataCommand::Export(args) => online(export::run(args, options), options),
+    }
+}
+
+fn parse_collection(name: &str) -> Result<String, String> {
+    quorate_node::data::collection_prefix(name).map(|_| name.to_owned())
+}

@@ -1,0 +1,86 @@
+//! `quorate data list`: lists the collections, or a page of one.
+
+use clap::Args;
+use clap::builder::RangedU64ValueParser;
+use quorate_node::admin::{Collections, Entries, EntrySelection, PAGE_ENTRIES_MAX};
+
+use super::parse_collection;
+use super::source::{SourceArgs, note_index};
+use crate::error::Result;
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
+use crate::terminal::escape::one_line;
+use crate::terminal::output::{format_table, print_result};
+
+pub(crate) const HELP: &str = "\
+Keys are in the order of the store, and long values are cut. The data is as fresh as a query.
+docs/data.md explains how keys are written.
+
+Examples:
+  quorate data list
+  quorate data list values --prefix user/ --limit 10
+  quorate data list values --snapshot today.snapshot";
+
+#[derive(Debug, Args)]
+pub(crate) struct DataListArgs {
+    /// Collection whose keys and values are listed
+    #[arg(value_parser = parse_collection)]
+    collection: Option<String>,
+    /// Only keys that begin with this text
+    #[arg(long, value_name = "TEXT", requires = "collection", allow_hyphen_values = true)]
+    prefix: Option<String>,
+    /// Only keys after this one, written as the list shows it
+    #[arg(long, value_name = "KEY", requires = "collection", allow_hyphen_values = true)]
+    after: Option<String>,
+    /// Maximum number of keys, up to 1000
+    #[arg(long, value_name = "N", default_value_t = 100, requires = "collection")]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=PAGE_ENTRIES_MAX as u64))]
+    limit: usize,
+    #[command(flatten)]
+    source: SourceArgs,
+}
+
+pub(super) async fn run(args: &DataListArgs, options: &GlobalArgs) -> Result {
+    let index = if let Some(collection) = args.collection.clone() {
+        let (prefix, after, limit) = (args.prefix.clone(), args.after.clone(), args.limit);
+        let selection = EntrySelection { collection, prefix, after, limit, ..Default::default() };
+        let page = args.source.entries(selection, options).await?;
+        print_result(&page, |page| entries_text(&page.data), options)?;
+        page.index
+    } else {
+        let list = args.source.collections(options).await?;
+        print_result(&list, |list| collections_text(&list.data), options)?;
+        list.index
+    };
+    note_index(index, options);
+    Ok(Exit::OK)
+}
+
+pub(crate) fn collections_text(list: &Collections) -> String {
+    if list.collections.is_empty() {
+        return "the module has stored no data".to_owned();
+    }
+    let rows = list.collections.iter().map(|collection| {
+        let more = if collection.more { "+" } else { "" };
+        vec![one_line(&collection.name), format!("{}{more}", collection.keys)]
+    });
+    let table = format_table(&["COLLECTION", "KEYS"], rows);
+    if list.complete {
+        return table;
+    }
+    table + "\nthere may be more collections; `quorate data export` prints all data"
+}
+
+fn entries_text(page: &Entries) -> String {
+    let rows = page.entries.iter().map(|it| vec![one_line(&it.key), one_line(&it.value_text())]);
+    let table = format_table(&["KEY", "VALUE"], rows);
+    match &page.next {
+        None if page.entries.is_empty() => {
+            "no such keys; `quorate data list` shows the collections".to_owned()
+        }
+        None => table,
+        Some(next) => {
+            format!("{table}\nthere are more: add --after '{}'", next.replace('\'', r"'\''"))
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The data of the module, in the text that [`crate::data`] gives it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::text;
+
+/// Largest `limit` of an [`EntrySelection`].
+pub const PAGE_ENTRIES_MAX: usize = 1000;
+
+/// Data with the log entry at which it was read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct DataAt<T> {
+    /// Null for a snapshot file.
+    #[serde(with = "text::option")]
+    pub node_id: Option<u64>,
+    #[serde(with = "text")]
+    pub index: u64,
+    /// True if no majority has confirmed that the data is current.
+    pub stale: bool,
+    #[serde(flatten)]
+    pub data: T,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Collections {
+    pub collections: Vec<CollectionInfo>,
+    /// False if the search ended early, so that there may be other collections.
+    pub complete: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CollectionInfo {
+    pub name: String,
+    pub keys: u64,
+    /// True if the collection has more keys than were counted.
+    pub more: bool,
+}
+
+/// The parameters of `GET /v1/data/entries`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct EntrySelection {
+    pub collection: String,
+    /// Selects one entry with its whole value, instead of a page.
+    pub key: Option<String>,
+    pub prefix: Option<String>,
+    pub after: Option<String>,
+    pub limit: usize,
+    /// Accepts the data that the node has, without asking a majority.
+    pub stale: bool,
+}
+
+impl Default for EntrySelection {
+    fn default() -> Self {
+        let collection = String::new();
+        Self { collection, key: None, prefix: None, after: None, limit: 100, stale: false }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entries {
+    pub entries: Vec<Entry>,
+    /// The `after` of the next page. Absent on the last one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub collection: String,
+    pub key: String,
+    pub format: ValueFormat,
+    pub value: String,
+    /// Length of the stored value.
+    pub bytes: usize,
+    /// True if `value` is only the start.
+    pub cut: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ValueFormat {
+    Json,
+    Text,
+    Hex,
+    #[serde(untagged)]
+    Unknown(String),
+}

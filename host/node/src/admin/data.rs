@@ -1,0 +1,49 @@
+//! `/v1/data`: shows the data of the module, as queries see it.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use quorate_core::query;
+use quorate_core::state::{Fault, StateView};
+
+use super::api::{Collections, DataAt, Entries, EntrySelection, PAGE_ENTRIES_MAX};
+use super::error::HttpError;
+use super::request::{Freshness, Params};
+use super::state::AdminState;
+use crate::data;
+
+/// The exact size of a collection would need a scan of all its keys.
+const COUNTED_KEYS_MAX: u64 = 1000;
+
+pub(super) async fn collections(
+    State(admin): State<Arc<AdminState>>,
+    Params(Freshness { stale }): Params<Freshness>,
+) -> Result<Json<DataAt<Collections>>, HttpError> {
+    read(&admin, stale, |state| data::collections(state, COUNTED_KEYS_MAX)).await
+}
+
+pub(super) async fn entries(
+    State(admin): State<Arc<AdminState>>,
+    Params(selection): Params<EntrySelection>,
+) -> Result<Json<DataAt<Entries>>, HttpError> {
+    data::collection_prefix(&selection.collection).map_err(HttpError::invalid)?;
+    if !(1..=PAGE_ENTRIES_MAX).contains(&selection.limit) {
+        return Err(HttpError::invalid(format!("limit must be between 1 and {PAGE_ENTRIES_MAX}")));
+    }
+    if selection.key.is_some() && (selection.prefix.is_some() || selection.after.is_some()) {
+        return Err(HttpError::invalid("key cannot be combined with prefix or after"));
+    }
+    read(&admin, selection.stale, move |state| data::entries(state, &selection)).await
+}
+
+async fn read<T: Send + 'static>(
+    admin: &AdminState,
+    stale: bool,
+    read: impl FnOnce(&mut Arc<dyn StateView>) -> Result<T, Fault> + Send + 'static,
+) -> Result<Json<DataAt<T>>, HttpError> {
+    let view = admin.current_group(stale).await?.state().view();
+    let index = view.applied_index();
+    let data = admin.driver.blocking(move || read(&mut query::visible_state(view)?)).await?;
+    Ok(Json(DataAt { node_id: Some(admin.node), index, stale, data }))
+}

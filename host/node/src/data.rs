@@ -1,0 +1,118 @@
+//! Shows the data of a module to people, without help from the module. docs/data.md has the rules.
+//!
+//! A *stored key* is a key as the module wrote it. The SDK forms it from the name of a collection, a
+//! zero byte, and the encoded key.
+
+mod key_text;
+mod reading;
+
+use serde::de::IgnoredAny;
+
+pub use crate::admin::{Entry, ValueFormat};
+pub use reading::{ModuleData, collections, entries};
+
+/// Stands for the collection of keys that belong to none. A module without the SDK may write any key.
+pub const NO_COLLECTION: &str = "-";
+
+const NAME_BYTES_MAX: usize = 64;
+/// A list shows this many characters of a value.
+const SHORT_CHARS: usize = 200;
+
+/// Returns the start that all stored keys of a collection share.
+///
+/// # Errors
+/// If no collection can have this name.
+pub fn collection_prefix(name: &str) -> Result<Vec<u8>, String> {
+    match name {
+        NO_COLLECTION => Ok(Vec::new()),
+        _ if is_name(name) => Ok([name.as_bytes(), &[0]].concat()),
+        _ => Err(format!(
+            "the name of a collection has 1 to {NAME_BYTES_MAX} bytes, and no control character"
+        )),
+    }
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)
+}
+
+/// Returns the collection of a stored key.
+pub fn collection_of(stored: &[u8]) -> &str {
+    let name = stored.iter().position(|byte| *byte == 0).map(|end| &stored[..end]);
+    let name = name.and_then(|name| str::from_utf8(name).ok());
+    name.filter(|name| is_name(name)).unwrap_or(NO_COLLECTION)
+}
+
+/// Returns the collection and the key as text. [`stored_keys`] is the inverse.
+pub fn show_key(stored: &[u8]) -> (String, String) {
+    let collection = collection_of(stored);
+    let key = match collection {
+        NO_COLLECTION => key_text::show_plain(stored),
+        name => key_text::show(&stored[name.len() + 1..]),
+    };
+    (collection.to_owned(), key)
+}
+
+/// Returns the stored keys that a user may mean, the literal meaning first. For example, `42` may also
+/// be a string.
+///
+/// # Errors
+/// If no collection can have this name.
+pub fn stored_keys(collection: &str, key: &str) -> Result<Vec<Vec<u8>>, String> {
+    in_collection(collection, key, key_text::meanings)
+}
+
+/// Returns the starts of the stored keys that begin with `text`.
+fn stored_prefixes(collection: &str, text: &str) -> Result<Vec<Vec<u8>>, String> {
+    in_collection(collection, text, key_text::prefixes)
+}
+
+fn in_collection(
+    collection: &str,
+    text: &str,
+    encode: fn(&str) -> Vec<Vec<u8>>,
+) -> Result<Vec<Vec<u8>>, String> {
+    if collection == NO_COLLECTION {
+        return Ok(vec![key_text::parse_plain(text)]);
+    }
+    let prefix = collection_prefix(collection)?;
+    Ok(encode(text).iter().map(|key| [&prefix[..], key].concat()).collect())
+}
+
+/// Returns a value as text, from which its bytes can be restored.
+pub fn show_value(value: &[u8]) -> (ValueFormat, String) {
+    let is_binary = |char: char| char.is_control() && !char.is_ascii_whitespace();
+    match str::from_utf8(value) {
+        Ok(json) if serde_json::from_str::<IgnoredAny>(json).is_ok() => {
+            (ValueFormat::Json, json.to_owned())
+        }
+        Ok(text) if !text.contains(is_binary) => (ValueFormat::Text, text.to_owned()),
+        _ => (ValueFormat::Hex, hex::encode(value)),
+    }
+}
+
+impl Entry {
+    pub fn new(stored: &[u8], value: &[u8]) -> Self {
+        let (collection, key) = show_key(stored);
+        let (format, text) = show_value(value);
+        Self { collection, key, format, value: text, bytes: value.len(), cut: false }
+    }
+
+    /// Cuts a long value, for a list.
+    pub fn shortened(self) -> Self {
+        match self.value.char_indices().nth(SHORT_CHARS) {
+            Some((end, _)) => Self { value: self.value[..end].to_owned(), cut: true, ..self },
+            None => self,
+        }
+    }
+
+    /// Returns the value for people. It may contain control characters.
+    pub fn value_text(&self) -> String {
+        let start = if self.format == ValueFormat::Hex { "0x" } else { "" };
+        let end = if self.cut { format!("... ({} bytes)", self.bytes) } else { String::new() };
+        format!("{start}{}{end}", self.value)
+    }
+}
+
+#[cfg(test)]
+mod data_test;

@@ -1,0 +1,182 @@
+//! Keys as text, such as `ann,42`, and back. guest-sdk/src/store/key.rs has the encoding.
+//!
+//! A key does not store its types, so [`show`] guesses them. A wrong guess only looks odd: the text
+//! always stands for the same bytes.
+
+use quorate_protocol::SessionId;
+
+const STRING_END: [u8; 2] = [0, 1];
+
+/// The name of an integer type, and its length in bytes. A number without a name is a `u64`.
+const INTEGERS: [(&str, usize); 8] =
+    [("", 8), ("u32", 4), ("u16", 2), ("u8", 1), ("i64", 8), ("i32", 4), ("i16", 2), ("i8", 1)];
+
+/// A possible meaning of the next bytes of a key.
+struct Field {
+    text: String,
+    bytes: usize,
+    /// Higher if other types are likely to produce these bytes by chance.
+    doubt: usize,
+}
+
+/// Returns the fields of an encoded key, with commas between them.
+pub(super) fn show(key: &[u8]) -> String {
+    if let Some((string, bytes)) = decode_string(key)
+        && bytes == key.len()
+        && string.starts_with(|char: char| !char.is_control())
+    {
+        return show_string(&string);
+    }
+    // For each position: the first field of the best guess for the rest, and the doubt of that guess.
+    let mut best: Vec<Option<Field>> = (0..=key.len()).map(|_| None).collect();
+    for at in (0..key.len()).rev() {
+        let with_rest = |field: Field| {
+            let rest = best[at + field.bytes].as_ref().map_or(0, |rest| rest.doubt);
+            Field { doubt: field.doubt + rest, ..field }
+        };
+        best[at] = guesses(&key[at..]).into_iter().map(with_rest).min_by_key(|field| field.doubt);
+    }
+    let (mut at, mut fields) = (0, Vec::new());
+    while let Some(field) = best[at].take() {
+        at += field.bytes;
+        fields.push(field.text);
+    }
+    fields.join(",")
+}
+
+/// Returns the fields with which `rest` may begin. Of equally good guesses, the first one counts.
+fn guesses(rest: &[u8]) -> Vec<Field> {
+    let mut fields = Vec::new();
+    // Only small numbers are likely. Times in microseconds have less than 53 bits.
+    for (name, bytes, bits, doubt) in [
+        ("u8", 1, 4, 3),
+        ("", 8, 53, 2),
+        ("i64", 8, 53, 2),
+        ("u32", 4, 24, 3),
+        ("i32", 4, 24, 4),
+        ("u16", 2, 8, 4),
+    ] {
+        let Some(encoded) = rest.get(..bytes) else { continue };
+        let unsigned = encoded.iter().fold(0, |number, byte| number << 8 | i128::from(*byte));
+        let number = unsigned - offset(name, bytes);
+        if number.abs() < 1 << bits {
+            fields.push(Field { text: format!("{number}{name}"), bytes, doubt });
+        }
+    }
+    if let Some((string, bytes)) = decode_string(rest) {
+        let is_odd = string.is_empty() || string.contains(char::is_control);
+        fields.push(Field { text: show_string(&string), bytes, doubt: if is_odd { 6 } else { 2 } });
+    }
+    // The bits for the version and the variant tell a UUID from a part of a hash.
+    if let Some(id) = rest.first_chunk::<16>()
+        && matches!((id[6] >> 4, id[8] >> 6), (1..=8, 2))
+    {
+        fields.push(Field { text: SessionId(*id).to_string(), bytes: id.len(), doubt: 7 });
+    }
+    let bytes = rest.len();
+    fields.push(Field { text: format!("0x{}", hex::encode(rest)), bytes, doubt: 8 + bytes / 2 });
+    fields
+}
+
+/// Returns the number that the encoding adds to an integer, so that negative ones come first.
+fn offset(name: &str, bytes: usize) -> i128 {
+    if name.starts_with('i') { 1 << (8 * bytes - 1) } else { 0 }
+}
+
+/// Decodes a string without zero bytes. Also returns the length of its encoding.
+fn decode_string(rest: &[u8]) -> Option<(String, usize)> {
+    let (string, end) = rest.split_at(rest.iter().position(|byte| *byte == 0)?);
+    let string = str::from_utf8(string).ok().filter(|_| end.starts_with(&STRING_END))?;
+    Some((string.to_owned(), string.len() + STRING_END.len()))
+}
+
+/// Adds the quotes and escapes of JSON, unless the string is unmistakable without them.
+fn show_string(string: &str) -> String {
+    if is_visible(string) && !string.contains(',') && parse_other(string).is_none() {
+        string.to_owned()
+    } else {
+        serde_json::Value::from(string).to_string()
+    }
+}
+
+/// Returns true if a reader sees every character, and none of them is a quote or a backslash.
+fn is_visible(text: &str) -> bool {
+    !text.is_empty() && text.trim() == text && text.chars().all(|it| it.escape_debug().len() == 1)
+}
+
+/// Returns the encoded keys that `text` may mean. The first one is the inverse of [`show`].
+pub(super) fn meanings(text: &str) -> Vec<Vec<u8>> {
+    let literal = if text.is_empty() { Some(Vec::new()) } else { parse(text).map(|it| it.0) };
+    let integers = INTEGERS.iter().filter_map(|(name, _)| parse_other(&format!("{text}{name}")));
+    let mut keys = Vec::new();
+    for key in literal.into_iter().chain([encode_string(text)]).chain(integers) {
+        if !keys.contains(&key) {
+            keys.push(key);
+        }
+    }
+    keys
+}
+
+/// Returns the starts of the encoded keys that begin with `text`. A string at the end of the text may
+/// go on, unless a comma follows it.
+pub(super) fn prefixes(text: &str) -> Vec<Vec<u8>> {
+    let open = |key: Vec<u8>| key[..key.len() - STRING_END.len()].to_vec();
+    let fields = match text.strip_suffix(',') {
+        Some(complete) => parse(complete).map(|(key, _)| key),
+        None => parse(text).map(|(key, is_string)| if is_string { open(key) } else { key }),
+    };
+    fields.into_iter().chain([open(encode_string(text))]).collect()
+}
+
+/// Encodes fields. Also returns whether the last one is a string.
+fn parse(mut text: &str) -> Option<(Vec<u8>, bool)> {
+    let mut key = Vec::new();
+    loop {
+        let (other, string, end) = if text.starts_with('"') {
+            let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
+            (None, strings.next()?.ok()?, strings.byte_offset())
+        } else {
+            let field = text.split(',').next().filter(|field| !field.is_empty())?;
+            (parse_other(field), field.to_owned(), field.len())
+        };
+        let is_string = other.is_none();
+        key.extend(other.unwrap_or_else(|| encode_string(&string)));
+        match &text[end..] {
+            "" => return Some((key, is_string)),
+            rest => text = rest.strip_prefix(',')?,
+        }
+    }
+}
+
+/// Encodes a field that is not a string.
+fn parse_other(field: &str) -> Option<Vec<u8>> {
+    let integer = |&(name, bytes): &(&str, usize)| {
+        let number: i128 = field.strip_suffix(name)?.parse().ok()?;
+        let unsigned = number.checked_add(offset(name, bytes))?;
+        let is_exact = field == format!("{number}{name}") && unsigned >> (8 * bytes) == 0;
+        is_exact.then(|| unsigned.to_be_bytes()[size_of::<i128>() - bytes..].to_vec())
+    };
+    let id = || field.parse().ok().map(|SessionId(id)| id.to_vec());
+    INTEGERS.iter().find_map(integer).or_else(|| parse_hex(field)).or_else(id)
+}
+
+fn parse_hex(text: &str) -> Option<Vec<u8>> {
+    hex::decode(text.strip_prefix("0x")?).ok()
+}
+
+fn encode_string(string: &str) -> Vec<u8> {
+    let parts: Vec<&[u8]> = string.split('\0').map(str::as_bytes).collect();
+    [parts.join(&[0, 0xff][..]), STRING_END.to_vec()].concat()
+}
+
+/// Shows a key that has no encoding: as it is, or in hexadecimal.
+pub(super) fn show_plain(key: &[u8]) -> String {
+    match str::from_utf8(key) {
+        Ok(text) if is_visible(text) && parse_hex(text).is_none() => text.to_owned(),
+        _ => format!("0x{}", hex::encode(key)),
+    }
+}
+
+pub(super) fn parse_plain(text: &str) -> Vec<u8> {
+    parse_hex(text).unwrap_or_else(|| text.into())
+}

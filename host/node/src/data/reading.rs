@@ -1,0 +1,136 @@
+//! Finds collections and entries, in the state of a node or in a snapshot file.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_core::context::MODULE_DATA;
+use quorate_core::keys;
+use quorate_core::state::{Fault, Order, StateView, Visit};
+
+use super::{NO_COLLECTION, collection_of, key_text, stored_keys, stored_prefixes};
+use crate::admin::{CollectionInfo, Collections, Entries, Entry, EntrySelection};
+
+const COLLECTIONS_MAX: usize = 1000;
+/// A page ends after this much [`effort`], even if it is not full.
+const PAGE_EFFORT_MAX: u64 = 50_000;
+
+/// The keys and values of a module.
+pub trait ModuleData {
+    type Error;
+
+    /// Visits the stored keys from `start` on, in order. A file is read only once, so a scan never
+    /// returns a key before the one at which the last scan stopped.
+    fn scan(
+        &mut self,
+        start: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
+    ) -> Result<(), Self::Error>;
+}
+
+impl ModuleData for Arc<dyn StateView> {
+    type Error = Fault;
+
+    fn scan(
+        &mut self,
+        start: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> Visit,
+    ) -> Result<(), Fault> {
+        let (start, end) = ([&[MODULE_DATA], start].concat(), keys::module_data().1);
+        (**self)
+            .scan(&start, Some(&end), Order::Ascending, &mut |key, value| visit(&key[1..], value))
+    }
+}
+
+/// Returns the work of reading an entry: 1 for a small one, and 1 more for every 4 KiB.
+fn effort(value: &[u8]) -> u64 {
+    1 + value.len() as u64 / 4096
+}
+
+/// Lists the collections. Stops counting in each one after `effort_max` small entries, or fewer large
+/// ones.
+pub fn collections<D: ModuleData>(data: &mut D, effort_max: u64) -> Result<Collections, D::Error> {
+    let mut found = BTreeMap::<String, (CollectionInfo, u64)>::new();
+    let mut complete = true;
+    let mut next_scan = Some(Vec::new());
+    while let Some(start) = next_scan.take() {
+        data.scan(&start, &mut |stored, value| {
+            let name = collection_of(stored);
+            if found.len() == COLLECTIONS_MAX && !found.contains_key(name) {
+                complete = false;
+                return Visit::Stop;
+            }
+            let new = || (CollectionInfo { name: name.to_owned(), keys: 0, more: false }, 0);
+            let (collection, spent) = found.entry(name.to_owned()).or_insert_with(new);
+            if *spent < effort_max {
+                collection.keys += 1;
+                *spent += effort(value);
+                return Visit::More;
+            }
+            collection.more = true;
+            match name {
+                // These keys lie between the collections, so a scan cannot skip them.
+                NO_COLLECTION => complete = false,
+                _ => next_scan = Some([name.as_bytes(), &[1]].concat()),
+            }
+            Visit::Stop
+        })?;
+    }
+    let collections = found.into_values().map(|(collection, _)| collection).collect();
+    Ok(Collections { collections, complete })
+}
+
+/// Returns the entries of a selection. A collection with an invalid name has none.
+pub fn entries<D: ModuleData>(
+    data: &mut D,
+    selection: &EntrySelection,
+) -> Result<Entries, D::Error> {
+    let Some(key) = &selection.key else { return page(data, selection) };
+    let meanings = stored_keys(&selection.collection, key).unwrap_or_default();
+    let mut ascending: Vec<_> = meanings.iter().zip(0..).collect();
+    ascending.sort();
+    let mut by_rank = BTreeMap::new();
+    for (key, rank) in ascending {
+        data.scan(key, &mut |stored, value| {
+            if stored == key {
+                by_rank.insert(rank, Entry::new(stored, value));
+            }
+            Visit::Stop
+        })?;
+    }
+    Ok(Entries { entries: by_rank.into_values().take(1).collect(), next: None })
+}
+
+fn page<D: ModuleData>(data: &mut D, selection: &EntrySelection) -> Result<Entries, D::Error> {
+    let EntrySelection { collection, prefix, after, limit, .. } = selection;
+    let prefix = prefix.as_deref().unwrap_or_default();
+    let mut prefixes = stored_prefixes(collection, prefix).unwrap_or_default();
+    prefixes.sort();
+    prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
+    let after =
+        after.as_ref().and_then(|key| stored_keys(collection, key).ok()?.into_iter().next());
+    let first = after.map(|after| [&after[..], &[0]].concat()).unwrap_or_default();
+
+    let (mut entries, mut next) = (Vec::new(), None);
+    let (mut spent, mut last) = (0, Vec::new());
+    for prefix in &prefixes {
+        data.scan(prefix.max(&first), &mut |stored, value| {
+            if !stored.starts_with(prefix) {
+                return Visit::Stop;
+            }
+            if entries.len() >= *limit || spent >= PAGE_EFFORT_MAX {
+                next = Some(match collection.as_str() {
+                    NO_COLLECTION => key_text::show_plain(&last),
+                    _ => super::show_key(&last).1,
+                });
+                return Visit::Stop;
+            }
+            if collection_of(stored) == collection {
+                entries.push(Entry::new(stored, value).shortened());
+            }
+            spent += effort(value);
+            stored.clone_into(&mut last);
+            Visit::More
+        })?;
+    }
+    Ok(Entries { entries, next })
+}

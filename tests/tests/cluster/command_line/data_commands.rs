@@ -1,0 +1,85 @@
+//! `quorate data` and `quorate snapshot inspect`.
+
+use std::process::Stdio;
+
+use quorate_tests::{Cluster, kv, wait_for};
+use serde_json::json;
+
+use crate::clients::client;
+use crate::command_line::{assert_fails, command, examples, json, run, shell, stdout};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_and_its_snapshot_show_the_same_data() {
+    let cluster = Cluster::start(1).await.unwrap();
+    let client = client(cluster.endpoints()).connect().await.unwrap();
+    let long = "long ".repeat(40_000);
+    for (key, value) in
+        [("42", "[1]"), ("a&b =ü", "\x1b[2J"), ("greeting", "two\nlines"), ("long", &long)]
+    {
+        client.call_bytes(kv::set(key, value)).await.unwrap();
+    }
+    let folder = tempfile::tempdir().unwrap();
+    shell(&cluster, &folder, "quorate snapshot save today.snapshot; gzip -k today.snapshot");
+    let file = folder.path().join("today.snapshot").display().to_string();
+
+    for source in [&[][..], &["--snapshot", &file]] {
+        let data = |arguments: &[&str]| run(&cluster, &[&["data"], arguments, source].concat());
+        assert_eq!(stdout(&data(&["list"])), "COLLECTION  KEYS\nvalues      4\n");
+        let first = data(&["list", "values", "--limit", "3"]);
+        assert_eq!(
+            stdout(&first),
+            "KEY       VALUE\n\"42\"      [1]\na&b =ü    0x1b5b324a\ngreeting  two\\nlines\n\
+             there are more: add --after 'greeting'\n"
+        );
+        assert!(first.stderr.starts_with(b"as of entry "));
+        let rest = stdout(&data(&["list", "values", "--after", "greeting"]));
+        assert!(rest.ends_with("long ... (200000 bytes)\n"), "{rest}");
+
+        assert_eq!(stdout(&data(&["get", "values", "42"])), "[1]\n");
+        assert_eq!(stdout(&data(&["get", "values", "a&b =ü", "--raw"])), "\x1b[2J");
+        assert_eq!(stdout(&data(&["get", "values", "long", "--raw"])), long);
+        assert_fails(&data(&["get", "values", "4"]), 1, "no-key");
+
+        let lines = stdout(&data(&["export"]));
+        let lines: Vec<serde_json::Value> = lines.lines().map(|it| it.parse().unwrap()).collect();
+        assert_eq!(lines.len(), 4);
+        assert_eq!(lines[1], json!({"collection": "values", "key": "a&b =ü", "hex": "1b5b324a"}));
+        assert_eq!(lines[3]["text"], json!(long));
+        assert_eq!(stdout(&data(&["export", "value"])), "");
+    }
+
+    let mut export = command(&cluster, &["data", "export"]);
+    let mut export = export.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    drop(export.stdout.take());
+    let closed = export.wait_with_output().unwrap();
+    assert!(closed.status.success() && closed.stderr.is_empty(), "{closed:?}");
+
+    for verb in [["data", "list"], ["data", "get"], ["data", "export"], ["snapshot", "inspect"]] {
+        examples(&cluster, &verb).iter().for_each(|example| shell(&cluster, &folder, example));
+    }
+    for query in ["", "collection=a&limit=0", "collection=a&key=b&after=c", "collection=a&kye=b"] {
+        let path = format!("/v1/data/entries?{query}");
+        assert_eq!(cluster.get(cluster.ids()[0], &path).await.unwrap().0, 400, "{query}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_without_a_majority_shows_its_data_only_on_request() {
+    let mut cluster = Cluster::start(3).await.unwrap();
+    stdout(&run(&cluster, &["call", "set", "key=a", "value=old"]));
+    let leader = cluster.wait_for_leader().await.unwrap();
+    for follower in cluster.ids().into_iter().filter(|id| *id != leader) {
+        cluster.kill_node(follower).unwrap();
+    }
+    let (status, body) = cluster.get(leader, "/v1/data").await.unwrap();
+    assert!([421, 503].contains(&status), "{status} {body}");
+    let get = ["data", "get", "values", "a"];
+    let hints_at_stale = async || {
+        let refused = cluster.quorate(&[&get[..], &["--timeout", "1s"]].concat()).unwrap();
+        assert!(!refused.status.success());
+        String::from_utf8_lossy(&refused.stderr).contains("--stale").then_some(())
+    };
+    wait_for("the error names --stale", hints_at_stale).await.unwrap();
+    let found = json(&cluster, &[&get[..], &["--stale"]].concat());
+    assert_eq!((&found["value"], &found["stale"]), (&json!("old"), &json!(true)));
+}
