@@ -108,9 +108,10 @@ impl Cluster {
                 let id = NodeId(u64::from(n) + 1);
                 let mut node = Node::new(id, folder.path(), &binary, addresses);
                 node.failpoint.clone_from(&settings.failpoint);
-                node
+                node.relay = settings.relay.map(|start| start(node.raft)).transpose()?;
+                Ok(node)
             })
-            .collect();
+            .collect::<Result<_>>()?;
         let data = settings.data.as_deref().unwrap_or_else(|| folder.path());
         for node in &nodes {
             node.configure(&configuration(settings, node, &nodes, data))?;

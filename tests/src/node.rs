@@ -20,6 +20,8 @@ pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) client: SocketAddr,
     pub(crate) raft: SocketAddr,
+    /// The address that the other nodes call instead of `raft`.
+    pub(crate) relay: Option<SocketAddr>,
     pub(crate) admin: SocketAddr,
     pub(crate) leader_proxy: SocketAddr,
     pub(crate) http: SocketAddr,
@@ -40,6 +42,7 @@ pub struct Usage {
     pub peak_bytes: u64,
     /// CPU time of all threads since the start.
     pub cpu: Duration,
+    pub threads: u64,
 }
 
 /// Returns the fields of a `stat` file after the name, which may contain spaces.
@@ -70,7 +73,9 @@ impl Usage {
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
         let peak = peak.and_then(|rest| rest.trim().strip_suffix(" kB"));
         let peak = peak.context("status without VmHWM")?;
+        let threads = status.lines().find_map(|line| line.strip_prefix("Threads:"));
         Ok(Self {
+            threads: threads.context("status without threads")?.trim().parse()?,
             peak_bytes: peak.parse::<u64>()? << 10,
             resident_bytes: resident.parse::<u64>()? * rustix::param::page_size() as u64,
             cpu: Duration::from_secs(ticks) / u32::try_from(per_second)?,
@@ -92,6 +97,7 @@ impl Node {
             id,
             client,
             raft,
+            relay: None,
             admin,
             leader_proxy,
             http,

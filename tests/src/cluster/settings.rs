@@ -1,7 +1,10 @@
 //! Settings of a cluster, and the configuration files of its nodes.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use anyhow::Result;
 
 use crate::Profile;
 use crate::node::Node;
@@ -35,6 +38,8 @@ pub struct Settings {
     pub data: Option<PathBuf>,
     /// Value of `QUORATE_FAILPOINT`, which makes the nodes fail. Needs [`Profile::Dev`].
     pub failpoint: Option<String>,
+    /// Starts a relay to the Raft address of a node. The other nodes call the address that it returns.
+    pub relay: Option<fn(SocketAddr) -> Result<SocketAddr>>,
 }
 
 impl Default for Settings {
@@ -56,6 +61,7 @@ impl Default for Settings {
             election_timeout: [Duration::from_millis(500), Duration::from_secs(1)],
             data: None,
             failpoint: None,
+            relay: None,
         }
     }
 }
@@ -67,8 +73,11 @@ pub(super) fn configuration(
     nodes: &[Node],
     folder: &Path,
 ) -> String {
-    let peers: String =
-        nodes.iter().map(|peer| format!("{} = \"tcp://{}\"\n", peer.id, peer.raft)).collect();
+    let line =
+        |peer: &Node| format!("{} = \"tcp://{}\"\n", peer.id, peer.relay.unwrap_or(peer.raft));
+    let peers: String = nodes.iter().map(line).collect();
+    let relay = node.relay.map(|relay| format!("advertise-raft = \"tcp://{relay}\""));
+    let relay = relay.unwrap_or_default();
     let data = folder.join(format!("node-{}", node.id));
     // Older releases do not know this key.
     let leader_proxy = if settings.accept_version_1 {
@@ -95,6 +104,7 @@ data-dir = '{data}'
 client = "tcp://{client}"
 raft = "tcp://{raft}"
 admin = "{admin}"
+{relay}
 {leader_proxy}
 {http}
 {security}
