@@ -1,11 +1,13 @@
 //! Closed loops: a fixed number of requests is in flight, and each response starts the next one.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
+use quorate_tests::wait_for;
 use tokio::task::JoinSet;
 
 pub(crate) const WARM_UP: Duration = Duration::from_secs(1);
@@ -25,8 +27,11 @@ pub(crate) enum Request {
     Get(String),
 }
 
-/// A client connection that can have several requests in flight.
+/// A client connection.
 pub(crate) trait Connection: Sized + Send + 'static {
+    /// True if the connection can have several requests in flight.
+    const PIPELINES: bool = true;
+
     /// Connects to a server, and creates a session if the system has sessions.
     fn open(address: &str) -> impl Future<Output = Result<Self>> + Send;
 
@@ -64,9 +69,13 @@ pub(crate) fn random_keys(seed: usize, keys: u64) -> impl Iterator<Item = String
 
 /// Phase of a measurement. All its connections share it.
 #[derive(Debug, Default)]
-pub(crate) struct Phase(AtomicU8);
+pub(crate) struct Phase {
+    state: AtomicU8,
+    warm_up_responses: AtomicUsize,
+}
 
 impl Phase {
+    const WARM_UP: u8 = 0;
     const MEASURE: u8 = 1;
     const END: u8 = 2;
 
@@ -80,20 +89,49 @@ impl Phase {
         started.elapsed().as_secs_f64()
     }
 
+    /// Waits at least for `length`, and until there were as many responses as requests are in flight.
+    /// Before that, a slow system has not reached its rate.
+    pub(crate) async fn warm_up<R: 'static>(
+        &self,
+        length: Duration,
+        in_flight: usize,
+        load: &mut Load<R>,
+    ) -> Result<()> {
+        tokio::time::sleep(length).await;
+        let ended = wait_for("the first requests are answered", async || {
+            let is_warm = self.warm_up_responses.load(Ordering::Relaxed) >= in_flight;
+            let ended = load.try_join_next();
+            (is_warm || ended.is_some()).then_some(ended)
+        });
+        if let Some(ended) = ended.await? {
+            ended??;
+            bail!("a connection has ended during the warm-up");
+        }
+        Ok(())
+    }
+
+    /// Notes a response. Returns true if it belongs to the measurement, whenever its request was sent.
+    pub(crate) fn count_response(&self) -> bool {
+        if self.state.load(Ordering::Relaxed) == Self::WARM_UP {
+            self.warm_up_responses.fetch_add(1, Ordering::Relaxed);
+        }
+        self.is_measuring()
+    }
+
     pub(crate) fn measure(&self) {
-        self.0.store(Self::MEASURE, Ordering::Relaxed);
+        self.state.store(Self::MEASURE, Ordering::Relaxed);
     }
 
     pub(crate) fn end(&self) {
-        self.0.store(Self::END, Ordering::Relaxed);
+        self.state.store(Self::END, Ordering::Relaxed);
     }
 
     pub(crate) fn is_measuring(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == Self::MEASURE
+        self.state.load(Ordering::Relaxed) == Self::MEASURE
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == Self::END
+        self.state.load(Ordering::Relaxed) == Self::END
     }
 }
 
@@ -142,8 +180,27 @@ pub(crate) async fn total(mut load: Load<Latencies>) -> Result<Latencies> {
     Ok(all)
 }
 
-/// Opens up to `connections` connections, and keeps `in_flight` requests in flight over all of
-/// them until `phase` ends. `requests` returns the requests of a connection.
+/// Returns the number of connections that [`start`] opens.
+fn connections_for<C: Connection>(in_flight: usize, connections: usize) -> usize {
+    if C::PIPELINES { connections.min(in_flight) } else { in_flight }
+}
+
+/// Sets each key once, with 64 requests in flight for each of `connections`.
+pub(crate) async fn set_each<C: Connection>(
+    address: &str,
+    keys: Range<u64>,
+    connections: usize,
+) -> Result<()> {
+    let in_flight = 64 * connections;
+    let step = connections_for::<C>(in_flight, connections);
+    let sets = |n| keys.clone().skip(n).step_by(step).map(|n| Request::Set(key(n)));
+    let load = start::<C, _, _>(address, in_flight, connections, &Arc::default(), sets).await?;
+    total(load).await.map(drop)
+}
+
+/// Opens up to `connections` connections, or one for each request if they do not pipeline. Keeps
+/// `in_flight` requests in flight over all of them until `phase` ends. `requests` returns the
+/// requests of a connection.
 pub(crate) async fn start<C: Connection, R: Record, I>(
     address: &str,
     in_flight: usize,
@@ -154,18 +211,23 @@ pub(crate) async fn start<C: Connection, R: Record, I>(
 where
     I: Iterator<Item = Request> + Send + 'static,
 {
+    let connections = connections_for::<C>(in_flight, connections);
+    // A busy server is slow to accept connections, so the load begins after the last one.
+    let mut opened = Vec::new();
+    for _ in 0..connections {
+        opened.push(C::open(address).await?);
+    }
     let mut load = JoinSet::new();
-    let connections = connections.min(in_flight);
-    for n in 0..connections {
+    for (n, connection) in opened.into_iter().enumerate() {
         // The first connections get the remainder.
         let window = in_flight / connections + usize::from(n < in_flight % connections);
-        let connection = C::open(address).await?;
         load.spawn(run(connection, window, requests(n), Arc::clone(phase)));
     }
     Ok(load)
 }
 
-/// Keeps `window` requests in flight until `phase` ends, or until all requests have a response.
+/// Keeps `window` requests in flight until `phase` or the requests end. Waits for the last responses,
+/// so that they do not slow down the next measurement.
 async fn run<C: Connection, R: Record>(
     mut connection: C,
     window: usize,
@@ -174,23 +236,21 @@ async fn run<C: Connection, R: Record>(
 ) -> Result<R> {
     let mut record = R::default();
     let mut requests = (1..).zip(requests);
-    // The time is `None` for requests that were sent before the measurement.
-    let mut sent: HashMap<u64, Option<Instant>> = HashMap::new();
+    let mut sent = HashMap::new();
     loop {
         while sent.len() < window
+            && !phase.has_ended()
             && let Some((number, request)) = requests.next()
         {
             connection.send(number, request)?;
-            sent.insert(number, phase.is_measuring().then(Instant::now));
+            sent.insert(number, Instant::now());
         }
-        if sent.is_empty() || phase.has_ended() {
+        if sent.is_empty() {
             return Ok(record);
         }
         let number = connection.response().await?;
         let sent_at = sent.remove(&number).context("a response without a request")?;
-        if let Some(sent_at) = sent_at
-            && phase.is_measuring()
-        {
+        if phase.count_response() {
             record.add(sent_at.elapsed());
         }
     }

@@ -1,16 +1,24 @@
 //! Time of an fdatasync on the disk of the nodes: no durable command can be faster.
 
+use std::env;
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use tempfile::TempDir;
 
 use crate::closed_loop::{Latencies, Record};
 
 const WRITES: usize = 500;
 const PAGE_BYTES: usize = 4096;
+
+/// Creates a folder beside this program. The system's folder for temporary files may be in memory.
+pub(crate) fn temporary_folder() -> Result<TempDir> {
+    let program = env::current_exe()?;
+    Ok(TempDir::new_in(program.parent().context("the program is in a folder")?)?)
+}
 
 /// Appends pages to a file in `folder`, with an fdatasync after each. Returns the times of the
 /// fdatasyncs.

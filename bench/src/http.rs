@@ -1,123 +1,85 @@
-//! Commands per second over the HTTP API, beside the client library.
+//! Load over HTTP/1.1. Each connection has one request in flight, and each write has a new
+//! idempotency key.
 
-use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
+use std::fmt::Write as _;
+use std::marker::PhantomData;
 
 use anyhow::{Context, Result, ensure};
-use quorate_tests::{Cluster, Settings};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
+use bytes::BytesMut;
 
-use crate::closed_loop::{self, Connection, Phase, Request, VALUE, WARM_UP, random_sets};
-use crate::cluster;
-use crate::load::{self, LibrarySession};
+use crate::closed_loop::{Connection, Request, VALUE};
+use crate::wire::Wire;
 
-/// Keys that are set.
-const KEYS: u64 = 100_000;
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct Arguments {
-    /// Commands in flight. Each number is measured.
-    #[arg(long, value_delimiter = ',', default_value = "1,256")]
-    in_flight: Vec<usize>,
-    /// Seconds of each measurement
-    #[arg(long, default_value_t = 8)]
-    seconds: u64,
-    /// Number of rounds
-    #[arg(long, default_value_t = 3)]
-    rounds: usize,
+/// The routes of a key-value store.
+pub(crate) trait Routes: Send + 'static {
+    /// Returns the path and the JSON body of a request. The body may be empty.
+    fn encode(request: &Request) -> (String, String);
 }
 
-pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<()> {
-    let settings = Settings { http: true, ..cluster::settings(binary) };
-    let mut cluster = Cluster::start_with(settings).await?;
-    let leader = cluster.wait_for_leader().await?;
-    let api = cluster.http_address(leader).to_string();
-    let endpoints = cluster.endpoints().join(",");
-    println!("in flight   HTTP: ops/s  CPU µs  MiB   client: ops/s  CPU µs   ratio");
-    for &in_flight in &arguments.in_flight {
-        for _ in 0..arguments.rounds {
-            // A connection has one HTTP request in flight.
-            let (http, http_cpu) =
-                measure::<HttpConnection>(&cluster, &api, in_flight, in_flight, arguments).await?;
-            let memory = load::resident(&cluster)? >> 20;
-            let (client, client_cpu) =
-                measure::<LibrarySession>(&cluster, &endpoints, in_flight, 8, arguments).await?;
-            let ratio = http / client;
-            println!(
-                "{in_flight:>9} {http:>13.0} {http_cpu:>7.0} {memory:>4} {client:>15.0} \
-                 {client_cpu:>7.0} {ratio:>7.2}"
-            );
+/// The module kv in Quorate's HTTP API.
+pub(crate) struct KvRoutes;
+
+impl Routes for KvRoutes {
+    fn encode(request: &Request) -> (String, String) {
+        match request {
+            Request::Set(key) => {
+                ("/v1/call/set".to_owned(), format!(r#"{{"key":"{key}","value":"{VALUE}"}}"#))
+            }
+            Request::Get(key) => ("/v1/query/get".to_owned(), format!(r#"{{"key":"{key}"}}"#)),
         }
     }
-    cluster::check_equal(&cluster).await
 }
 
-/// Returns the commands per second, and the CPU time of all nodes for each, in microseconds.
-async fn measure<C: Connection>(
-    cluster: &Cluster,
-    address: &str,
-    in_flight: usize,
-    connections: usize,
-    arguments: &Arguments,
-) -> Result<(f64, f64)> {
-    let phase = Arc::new(Phase::default());
-    let sets = |n| random_sets(n, KEYS);
-    let load = closed_loop::start::<C, _, _>(address, in_flight, connections, &phase, sets).await?;
-    tokio::time::sleep(WARM_UP).await;
-    let cpu_before = load::cpu(cluster)?;
-    let seconds = phase.run(Duration::ZERO, Duration::from_secs(arguments.seconds)).await;
-    let cpu = load::cpu(cluster)? - cpu_before;
-    let count = closed_loop::total(load).await?.count();
-    Ok((count / seconds, cpu.as_micros() as f64 / count))
+pub(crate) struct HttpConnection<R> {
+    wire: Wire,
+    /// Number of the request in flight.
+    number: u64,
+    routes: PhantomData<R>,
 }
 
-/// A connection to the HTTP API that is used for one request after the other.
-struct HttpConnection {
-    stream: BufReader<TcpStream>,
-    /// Number of the request, and its text.
-    request: (u64, String),
+impl<R> HttpConnection<R> {
+    /// Queues a POST request. [`Connection::response`] sends it.
+    pub(crate) fn post(&mut self, path: &str, body: &str, has_key: bool) -> Result<()> {
+        let out = &mut self.wire.outgoing;
+        write!(out, "POST {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n")?;
+        if has_key {
+            write!(out, "Idempotency-Key: {:x}\r\n", fastrand::u128(..))?;
+        }
+        if !body.is_empty() {
+            write!(out, "Content-Type: application/json\r\n")?;
+        }
+        Ok(write!(out, "Content-Length: {}\r\n\r\n{body}", body.len())?)
+    }
 }
 
-impl Connection for HttpConnection {
+impl<R: Routes> Connection for HttpConnection<R> {
+    const PIPELINES: bool = false;
+
     async fn open(address: &str) -> Result<Self> {
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        Ok(Self { stream: BufReader::new(stream), request: (0, String::new()) })
+        Ok(Self { wire: Wire::connect(address).await?, number: 0, routes: PhantomData })
     }
 
     fn send(&mut self, number: u64, request: Request) -> Result<()> {
-        let (path, body) = match request {
-            Request::Set(key) => ("call/set", format!(r#"{{"key":"{key}","value":"{VALUE}"}}"#)),
-            Request::Get(key) => ("query/get", format!(r#"{{"key":"{key}"}}"#)),
-        };
-        let (length, key) = (body.len(), fastrand::u128(..));
-        let text = format!(
-            "POST /v1/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\nIdempotency-Key: {key:x}\r\n\
-             Content-Length: {length}\r\n\r\n{body}"
-        );
-        self.request = (number, text);
-        Ok(())
+        self.number = number;
+        let (path, body) = R::encode(&request);
+        self.post(&path, &body, matches!(request, Request::Set(_)))
     }
 
     async fn response(&mut self) -> Result<u64> {
-        let (number, request) = &self.request;
-        self.stream.write_all(request.as_bytes()).await?;
-        let mut length = 0;
-        let mut status = String::new();
-        self.stream.read_line(&mut status).await?;
-        loop {
-            let mut line = String::new();
-            self.stream.read_line(&mut line).await?;
-            let Some((name, value)) = line.split_once(": ") else { break };
-            if name.eq_ignore_ascii_case("content-length") {
-                length = value.trim().parse().context("length of a response")?;
-            }
-        }
-        let mut body = vec![0; length];
-        self.stream.read_exact(&mut body).await?;
-        ensure!(status.contains(" 200 "), "{status}{}", String::from_utf8_lossy(&body));
-        Ok(*number)
+        let response = self.wire.read(take_response).await?;
+        let succeeded = response.starts_with(b"HTTP/1.1 2");
+        ensure!(succeeded, "a request failed: {}", String::from_utf8_lossy(&response));
+        Ok(self.number)
     }
+}
+
+/// Removes a response with its head and its body.
+fn take_response(bytes: &mut BytesMut) -> Result<Option<BytesMut>> {
+    let Some(end) = bytes.windows(4).position(|end| end == b"\r\n\r\n") else { return Ok(None) };
+    let head = std::str::from_utf8(&bytes[..end])?;
+    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+    let length = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
+    let (_, length) = length.with_context(|| format!("a response has no length: {head}"))?;
+    let length = end + 4 + length.trim().parse::<usize>()?;
+    Ok((bytes.len() >= length).then(|| bytes.split_to(length)))
 }

@@ -6,21 +6,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
-use futures::StreamExt;
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
-use quorate_client::Client;
-use quorate_tests::{Cluster, Usage, kv};
+use quorate_tests::{Cluster, Usage};
 
-use crate::closed_loop::{
-    self, Connection, Latencies, Load, Phase, Request, VALUE, key, random_sets,
-};
+use crate::closed_loop::{self, Latencies, Load, Phase, random_sets};
+use crate::cost::Cost;
+use crate::library::LibrarySession;
 use crate::session::Session;
 use crate::stages::{Snapshot, Stages};
 use crate::{cluster, disk};
 
-/// Interval at which the memory of the nodes is read.
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Time in which the idle nodes are measured.
 const IDLE_TIME: Duration = Duration::from_secs(5);
 
@@ -87,16 +81,17 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
     );
     let mut stages = Vec::new();
     for &in_flight in &arguments.in_flight {
-        let measured = measure(&mut cluster, in_flight, arguments).await?;
-        let [median, p99, max] = measured.latencies.quantiles();
+        let (latencies, cost, of_stages) = measure(&mut cluster, in_flight, arguments).await?;
+        let [median, p99, max] = latencies.quantiles();
+        let per_command = |cpu: Duration| cpu.as_micros() as f64 / latencies.count();
         println!(
             "{in_flight:>9} {:>9.0} {median:>9} {p99:>9} {max:>9} {:>15.1} {:>13.1} {:>10}",
-            measured.per_second,
-            measured.node_cpu_us,
-            measured.own_cpu_us,
-            mebibytes(measured.resident_max),
+            latencies.count() / cost.seconds,
+            per_command(cost.server_cpu),
+            per_command(cost.load_cpu),
+            mebibytes(cost.resident_max),
         );
-        stages.push((in_flight, measured.stages));
+        stages.push((in_flight, of_stages));
     }
     for (in_flight, stages) in stages {
         println!("\nmean time of the stages with {in_flight} in flight, in us:");
@@ -105,23 +100,11 @@ pub(crate) async fn run(mut cluster: Cluster, arguments: &Arguments) -> Result<(
     cluster::check_equal(&cluster).await
 }
 
-struct Measured {
-    per_second: f64,
-    latencies: Latencies,
-    /// CPU time of all nodes per command, in microseconds.
-    node_cpu_us: f64,
-    /// CPU time of this process per command, in microseconds.
-    own_cpu_us: f64,
-    /// Largest resident memory of a node.
-    resident_max: u64,
-    stages: Stages,
-}
-
 async fn measure(
     cluster: &mut Cluster,
     in_flight: usize,
     arguments: &Arguments,
-) -> Result<Measured> {
+) -> Result<(Latencies, Cost, Stages)> {
     let phase = Arc::new(Phase::default());
     let (sessions, keys) = (arguments.sessions, arguments.keys);
     let load = match arguments.generator {
@@ -138,31 +121,10 @@ async fn measure(
     tokio::time::sleep(Duration::from_secs(arguments.warm_up)).await;
 
     let stages_before = Snapshot::take(cluster).await?;
-    let (nodes_before, own_before) = (cpu(cluster)?, own_cpu()?);
-    let started = Instant::now();
-    phase.measure();
-    let mut resident_max = 0;
-    while started.elapsed() < Duration::from_secs(arguments.seconds) {
-        resident_max = resident_max.max(resident(cluster)?);
-        tokio::time::sleep(SAMPLE_INTERVAL).await;
-    }
-    phase.end();
-    let took = started.elapsed();
-    let (nodes_after, own_after) = (cpu(cluster)?, own_cpu()?);
+    let length = Duration::from_secs(arguments.seconds);
+    let cost = Cost::measure(&phase, length, || usages(cluster)).await?;
     let stages = Snapshot::take(cluster).await?.since(&stages_before);
-
-    let latencies = closed_loop::total(load).await?;
-    let count = latencies.count();
-    let per_command =
-        |after: Duration, before: Duration| (after - before).as_micros() as f64 / count;
-    Ok(Measured {
-        per_second: count / took.as_secs_f64(),
-        node_cpu_us: per_command(nodes_after, nodes_before),
-        own_cpu_us: per_command(own_after, own_before),
-        latencies,
-        resident_max,
-        stages,
-    })
+    Ok((closed_loop::total(load).await?, cost, stages))
 }
 
 /// Starts sessions with the leader that set keys until `phase` ends.
@@ -185,44 +147,10 @@ pub(crate) async fn set_each(
     sessions: usize,
 ) -> Result<()> {
     let leader = cluster::leader_address(cluster).await?;
-    let sets = |n: usize| keys.clone().skip(n).step_by(sessions).map(|n| Request::Set(key(n)));
-    let phase = Arc::default();
-    let load = closed_loop::start::<Session, _, _>(&leader, 64 * sessions, sessions, &phase, sets);
-    closed_loop::total(load.await?).await?;
-    Ok(())
+    closed_loop::set_each::<Session>(&leader, keys, sessions).await
 }
 
-/// A session of the client library.
-pub(crate) struct LibrarySession {
-    client: Client,
-    responses: FuturesUnordered<BoxFuture<'static, Result<u64>>>,
-}
-
-impl Connection for LibrarySession {
-    /// `address` has the endpoints of all nodes, separated by commas.
-    async fn open(address: &str) -> Result<Self> {
-        let client = Client::builder(address.split(',')).connect().await?;
-        Ok(Self { client, responses: FuturesUnordered::new() })
-    }
-
-    fn send(&mut self, number: u64, request: Request) -> Result<()> {
-        let client = self.client.clone();
-        self.responses.push(Box::pin(async move {
-            match request {
-                Request::Set(key) => drop(client.call_bytes(kv::set(&key, VALUE)).await?),
-                Request::Get(key) => drop(client.query_bytes(kv::get(&key)).await?),
-            }
-            Ok(number)
-        }));
-        Ok(())
-    }
-
-    async fn response(&mut self) -> Result<u64> {
-        self.responses.next().await.context("no request is in flight")?
-    }
-}
-
-fn usages(cluster: &Cluster) -> Result<Vec<Usage>> {
+pub(crate) fn usages(cluster: &Cluster) -> Result<Vec<Usage>> {
     cluster.ids().into_iter().map(|id| cluster.usage(id)).collect()
 }
 
@@ -234,10 +162,6 @@ pub(crate) fn cpu(cluster: &Cluster) -> Result<Duration> {
 pub(crate) fn resident(cluster: &Cluster) -> Result<u64> {
     let resident = usages(cluster)?.into_iter().map(|usage| usage.resident_bytes);
     resident.max().context("a cluster has nodes")
-}
-
-fn own_cpu() -> Result<Duration> {
-    Ok(Usage::of(std::process::id())?.cpu)
 }
 
 fn mebibytes(bytes: u64) -> u64 {

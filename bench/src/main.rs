@@ -1,15 +1,17 @@
-//! Measures Quorate on this computer. docs/performance.md explains the commands and has results.
+//! Measures Quorate on this computer. README.md has the method, and docs/performance.md the results.
 
 mod apply;
 mod closed_loop;
 mod cluster;
 mod compare;
+mod cost;
 mod deploy;
 mod disk;
 mod encryption;
 mod failover;
 mod growth;
 mod http;
+mod library;
 mod load;
 mod machine;
 mod migrate;
@@ -44,14 +46,14 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Compare Quorate with etcd, ZooKeeper and NATS
+    /// Compare Quorate with etcd, ZooKeeper, NATS and Restate, and HTTP with the Rust client
     Compare(compare::Arguments),
+    /// Draw the chart of a comparison again
+    Chart(compare::chart::Arguments),
     /// Measure commands per second, latency, CPU time and memory
     Load(load::Arguments),
     /// Measure commands with and without encryption
     Encryption(encryption::Arguments),
-    /// Measure commands over the HTTP API and with the client library
-    Http(http::Arguments),
     /// Measure queries and commands, alone and at the same time
     Queries(queries::Arguments),
     /// Measure new sessions, single requests, queries and idle sessions
@@ -80,10 +82,10 @@ async fn measure() -> Result<()> {
     let Arguments { binary, command } = Arguments::parse();
     let binary = binary.as_deref();
     match command {
-        Command::Compare(arguments) => compare::run(binary, &arguments).await,
+        Command::Compare(arguments) => compare::run(binary, arguments).await,
+        Command::Chart(arguments) => compare::chart::run(&arguments),
         Command::Load(arguments) => load::run(cluster::start(binary).await?, &arguments).await,
         Command::Encryption(arguments) => encryption::run(binary, &arguments).await,
-        Command::Http(arguments) => http::run(binary, &arguments).await,
         Command::Queries(arguments) => {
             queries::run(cluster::start(binary).await?, &arguments).await
         }

@@ -7,9 +7,22 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::{Buf, BufMut, BytesMut};
 
-use super::servers::{Addresses, System};
+use super::servers::{Addresses, System, ask};
 use crate::closed_loop::{Connection, Request, VALUE};
 use crate::wire::Wire;
+
+mod bank;
+mod protobuf;
+
+use protobuf::Message;
+
+/// Methods.
+const PUT: &str = "/etcdserverpb.KV/Put";
+const RANGE: &str = "/etcdserverpb.KV/Range";
+const TXN: &str = "/etcdserverpb.KV/Txn";
+const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+/// A message begins with a byte for its compression, and its length.
+const PREFIX_BYTES: usize = 5;
 
 /// Types of HTTP/2 frames (RFC 9113).
 const DATA: u8 = 0;
@@ -29,9 +42,9 @@ const WINDOW_BYTES: u32 = (1 << 31) - 1;
 pub(crate) struct Etcd {
     wire: Wire,
     next_stream: u32,
-    /// By stream: the number of the request, and true once a response has arrived. A failed request
+    /// By stream: the number of the request, and its response so far. A failed request
     /// gets a status without a response.
-    requests: HashMap<u32, (u64, bool)>,
+    requests: HashMap<u32, (u64, BytesMut)>,
 }
 
 struct Frame {
@@ -44,14 +57,44 @@ struct Frame {
 impl Etcd {
     async fn grant_lease(&mut self) -> Result<()> {
         // Field 1 is the time to live in seconds.
-        self.call(0, "/etcdserverpb.Lease/LeaseGrant", &[1 << 3, 90]);
-        self.response().await.map(drop)
+        self.ask(LEASE_GRANT, &Message::default().number(1, 90)).await.map(drop)
     }
 
-    fn call(&mut self, number: u64, method: &str, message: &[u8]) {
+    /// Calls a method while no other request is in flight, and returns its response.
+    async fn ask(&mut self, method: &str, message: &Message) -> Result<BytesMut> {
+        self.call(0, method, message);
+        Ok(self.next().await?.1)
+    }
+
+    /// Returns the number of the next successful request, and its response.
+    async fn next(&mut self) -> Result<(u64, BytesMut)> {
+        loop {
+            let Frame { kind, flags, stream, payload } = self.wire.read(take_frame).await?;
+            match kind {
+                DATA => {
+                    let request = self.requests.get_mut(&stream);
+                    request.context("a response without a request")?.1.unsplit(payload);
+                }
+                HEADERS if flags & END_STREAM != 0 => {
+                    let request = self.requests.remove(&stream);
+                    let (number, mut response) = request.context("a status without a request")?;
+                    ensure!(response.len() >= PREFIX_BYTES, "a request failed");
+                    response.advance(PREFIX_BYTES);
+                    return Ok((number, response));
+                }
+                SETTINGS if flags & ACK == 0 => self.put(SETTINGS, ACK, 0, &[]),
+                PING if flags & ACK == 0 => self.put(PING, ACK, 0, &payload),
+                RESET | GO_AWAY => bail!("the server has ended a stream or the connection"),
+                _ => {}
+            }
+        }
+    }
+
+    fn call(&mut self, number: u64, method: &str, message: &Message) {
+        let message = message.as_ref();
         let stream = self.next_stream;
         self.next_stream += 2;
-        self.requests.insert(stream, (number, false));
+        self.requests.insert(stream, (number, BytesMut::new()));
         // Indexes of the static table: `:method: POST`, `:scheme: http`, `:path`, `:authority`.
         let mut headers = vec![0x83, 0x86, 0x04];
         put_text(&mut headers, method);
@@ -63,7 +106,7 @@ impl Etcd {
             put_text(&mut headers, value);
         }
         self.put(HEADERS, END_HEADERS, stream, &headers);
-        // A message begins with a byte for its compression, and its length.
+        // No compression.
         let mut data = vec![0_u8];
         data.put_u32(message.len() as u32);
         data.put_slice(message);
@@ -98,71 +141,54 @@ impl Connection for Etcd {
     }
 
     fn send(&mut self, number: u64, request: Request) -> Result<()> {
-        let mut message = Vec::new();
         match request {
-            Request::Set(key) => {
-                put_field(&mut message, 1, &key);
-                put_field(&mut message, 2, VALUE);
-                self.call(number, "/etcdserverpb.KV/Put", &message);
-            }
-            Request::Get(key) => {
-                put_field(&mut message, 1, &key);
-                self.call(number, "/etcdserverpb.KV/Range", &message);
-            }
+            Request::Set(key) => self.call(number, PUT, &put(&key, VALUE)),
+            Request::Get(key) => self.call(number, RANGE, &range(&key)),
         }
         Ok(())
     }
 
     async fn response(&mut self) -> Result<u64> {
-        loop {
-            let Frame { kind, flags, stream, payload } = self.wire.read(take_frame).await?;
-            match kind {
-                DATA => {
-                    let request = self.requests.get_mut(&stream);
-                    request.context("a response without a request")?.1 = true;
-                }
-                HEADERS if flags & END_STREAM != 0 => {
-                    let request = self.requests.remove(&stream);
-                    let (number, has_response) = request.context("a status without a request")?;
-                    ensure!(has_response, "a request failed");
-                    return Ok(number);
-                }
-                SETTINGS if flags & ACK == 0 => self.put(SETTINGS, ACK, 0, &[]),
-                PING if flags & ACK == 0 => self.put(PING, ACK, 0, &payload),
-                RESET | GO_AWAY => bail!("the server has ended a stream or the connection"),
-                _ => {}
-            }
-        }
+        Ok(self.next().await?.0)
     }
 }
 
 impl System for Etcd {
     const INSTALL: &str = "apt install etcd-server";
-    const STATUS_REQUEST: &str = "GET /metrics HTTP/1.0\r\n\r\n";
 
     fn command(n: usize, servers: &[Addresses], folder: &Path) -> Result<Command> {
         let url = |address: &str| format!("http://{address}");
         let names = servers.iter().enumerate();
         let cluster: Vec<String> =
-            names.map(|(n, server)| format!("server-{n}={}", url(&server.peer))).collect();
+            names.map(|(n, server)| format!("server-{n}={}", url(&server.advertised))).collect();
         let (client, peer) = (url(&servers[n].client), url(&servers[n].peer));
         let mut command = Command::new("etcd");
         command
             .args(["--name", &format!("server-{n}"), "--data-dir"])
             .arg(folder.join("data"))
             .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+            .args(["--listen-peer-urls", &peer])
+            .args(["--initial-advertise-peer-urls", &url(&servers[n].advertised)])
             .args(["--initial-cluster", &cluster.join(",")]);
         Ok(command)
     }
 
-    fn is_leader(_n: usize, status: &str) -> bool {
-        status.contains("\netcd_server_is_leader 1")
+    async fn is_leader(_n: usize, server: &Addresses) -> Result<bool> {
+        let metrics = ask(&server.client, "GET /metrics HTTP/1.0\r\n\r\n").await?;
+        Ok(metrics.contains("\netcd_server_is_leader 1"))
     }
 
-    async fn prepare(address: &str, _keys: u64) -> Result<()> {
-        Self::open(address).await.map(drop)
+    async fn prepare(servers: &[Addresses], _service: &str, _keys: u64) -> Result<()> {
+        Self::open(&servers[0].client).await.map(drop)
     }
+}
+
+fn put(key: &str, value: &str) -> Message {
+    Message::default().bytes(1, key).bytes(2, value)
+}
+
+fn range(key: &str) -> Message {
+    Message::default().bytes(1, key)
 }
 
 fn take_frame(bytes: &mut BytesMut) -> Result<Option<Frame>> {
@@ -180,18 +206,5 @@ fn take_frame(bytes: &mut BytesMut) -> Result<Option<Frame>> {
 /// Appends a short text of a header.
 fn put_text(out: &mut Vec<u8>, text: &str) {
     out.push(text.len() as u8);
-    out.extend_from_slice(text.as_bytes());
-}
-
-/// Appends a text field of a protobuf message.
-fn put_field(out: &mut Vec<u8>, number: u8, text: &str) {
-    out.push(number << 3 | 2);
-    // The length is a varint.
-    let mut length = text.len();
-    while length > 127 {
-        out.push((length & 127) as u8 | 128);
-        length >>= 7;
-    }
-    out.push(length as u8);
     out.extend_from_slice(text.as_bytes());
 }

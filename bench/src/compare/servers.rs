@@ -1,11 +1,10 @@
 //! Three servers of another system, on this computer.
 
-use std::env;
 use std::fs::File;
 use std::io;
 use std::marker::PhantomData;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -16,8 +15,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::closed_loop::Connection;
-use crate::session::Session;
+use super::delays;
+use crate::{disk, load};
 
 /// Time for an attempt to prepare the servers.
 const PREPARE_TIME: Duration = Duration::from_secs(5);
@@ -27,41 +26,49 @@ const PREPARE_TIME: Duration = Duration::from_secs(5);
 pub(crate) struct Addresses {
     pub(crate) client: String,
     pub(crate) peer: String,
-    /// ZooKeeper elects a leader here, and NATS serves its status.
+    /// The other servers call this address. It is `peer`, or a relay to it.
+    pub(crate) advertised: String,
+    /// ZooKeeper elects a leader here, NATS serves its status, and Restate its admin API.
     pub(crate) other: String,
 }
 
 /// A system that is compared with Quorate.
-pub(crate) trait System: Connection {
+pub(crate) trait System {
     /// Explains how to install the program.
     const INSTALL: &str;
-    /// Request for the status of a server.
-    const STATUS_REQUEST: &str;
+    /// Time under load until a just-in-time compiler has done its work.
+    const JIT_TIME: Duration = Duration::ZERO;
 
     /// Writes the configuration of server `n`, and returns the command that starts it. The servers
     /// are called `server-0`, `server-1`, ...
     fn command(n: usize, servers: &[Addresses], folder: &Path) -> Result<Command>;
 
-    /// Returns the address for [`System::STATUS_REQUEST`].
-    fn status_address(server: &Addresses) -> &str {
-        &server.client
+    /// Returns the command of a process that the servers call at `address`, if they need one.
+    fn service(_address: &str) -> Option<Command> {
+        None
     }
 
-    /// Returns true if `status` is that of the leader.
-    fn is_leader(n: usize, status: &str) -> bool;
+    /// Returns true if requests should go to server `n`.
+    async fn is_leader(n: usize, server: &Addresses) -> Result<bool>;
 
     /// Creates everything that must exist before the first request. Fails while the servers are not
     /// ready.
-    fn prepare(address: &str, keys: u64) -> impl Future<Output = Result<()>> + Send;
+    async fn prepare(servers: &[Addresses], service: &str, keys: u64) -> Result<()>;
 }
 
 /// Three running servers.
 pub(crate) trait ServerGroup {
-    type Client: Connection;
+    /// See [`System::JIT_TIME`].
+    const JIT_TIME: Duration = Duration::ZERO;
 
     async fn leader(&mut self) -> Result<usize>;
 
     fn client_addresses(&self) -> Vec<String>;
+
+    async fn leader_address(&mut self) -> Result<String> {
+        let leader = self.leader().await?;
+        Ok(self.client_addresses().swap_remove(leader))
+    }
 
     fn usages(&self) -> Result<Vec<Usage>>;
 
@@ -70,8 +77,6 @@ pub(crate) trait ServerGroup {
 }
 
 impl ServerGroup for Cluster {
-    type Client = Session;
-
     async fn leader(&mut self) -> Result<usize> {
         let leader = self.wait_for_leader().await?;
         self.ids().iter().position(|id| *id == leader).context("the leader is no node")
@@ -82,7 +87,7 @@ impl ServerGroup for Cluster {
     }
 
     fn usages(&self) -> Result<Vec<Usage>> {
-        self.ids().into_iter().map(|id| self.usage(id)).collect()
+        load::usages(self)
     }
 
     fn kill(&mut self, n: usize) -> Result<()> {
@@ -92,6 +97,7 @@ impl ServerGroup for Cluster {
 
 /// Servers of another system. Dropping them kills them, and deletes their data.
 pub(crate) struct Servers<S> {
+    /// The servers, and then the service.
     processes: Vec<Child>,
     addresses: Vec<Addresses>,
     folder: TempDir,
@@ -100,55 +106,63 @@ pub(crate) struct Servers<S> {
 
 impl<S: System> Servers<S> {
     /// Starts three servers, and waits until they are ready.
-    pub(crate) async fn start(keys: u64) -> Result<Self> {
-        // The system's folder for temporary files may be in memory.
-        let program = env::current_exe()?;
-        let folder = TempDir::new_in(program.parent().context("the program is in a folder")?)?;
-        let addresses = free_addresses()?;
-        let processes = Vec::new();
-        let mut servers = Self { processes, addresses, folder, system: PhantomData };
+    pub(crate) async fn start(keys: u64, is_delayed: bool) -> Result<Self> {
+        let folder = disk::temporary_folder()?;
+        let (addresses, service) = free_addresses(is_delayed)?;
+        let mut servers = Self { processes: Vec::new(), addresses, folder, system: PhantomData };
         for n in 0..servers.addresses.len() {
             let folder = servers.folder.path().join(format!("server-{n}"));
             std::fs::create_dir(&folder)?;
-            let mut command = S::command(n, &servers.addresses, &folder)?;
-            let log = File::create(folder.join("log"))?;
-            command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-            match command.spawn() {
-                Ok(process) => servers.processes.push(process),
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                    bail!("{} is not installed: {}", command.get_program().display(), S::INSTALL)
-                }
-                Err(error) => return Err(error).with_context(|| format!("run {command:?}")),
-            }
+            servers.spawn(S::command(n, &servers.addresses, &folder)?)?;
         }
+        if let Some(command) = S::service(&service) {
+            servers.spawn(command)?;
+        }
+        let mut last_error = anyhow!("no response");
         let ready = wait_for("the servers are ready", async || {
             if let Some(n) = servers.ended() {
-                let log = servers.folder.path().join(format!("server-{n}/log"));
-                let log = std::fs::read_to_string(log).unwrap_or_default();
-                return Some(Err(anyhow!("a server has ended ({}):\n{log}", S::INSTALL)));
+                let log = std::fs::read_to_string(servers.log(n)).unwrap_or_default();
+                return Some(Err(anyhow!("a process has ended ({}):\n{log}", S::INSTALL)));
             }
             // Servers that are starting may not answer at all.
-            let prepare = S::prepare(&servers.addresses[0].client, keys);
-            timeout(PREPARE_TIME, prepare).await.ok()?.ok().map(Ok)
+            let prepare = S::prepare(&servers.addresses, &service, keys);
+            let prepared = timeout(PREPARE_TIME, prepare).await.ok()?;
+            prepared.map_err(|error| last_error = error).ok().map(Ok)
         });
-        ready.await??;
+        ready.await.map_err(|error| last_error.context(error))??;
         Ok(servers)
     }
 
-    /// Returns a server that has ended.
+    fn spawn(&mut self, mut command: Command) -> Result<()> {
+        let log = File::create(self.log(self.processes.len()))?;
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        match command.spawn() {
+            Ok(process) => self.processes.push(process),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                bail!("{} is not installed: {}", command.get_program().display(), S::INSTALL)
+            }
+            Err(error) => return Err(error).with_context(|| format!("run {command:?}")),
+        }
+        Ok(())
+    }
+
+    fn log(&self, process: usize) -> PathBuf {
+        self.folder.path().join(format!("{process}.log"))
+    }
+
+    /// Returns a process that has ended.
     fn ended(&mut self) -> Option<usize> {
         self.processes.iter_mut().position(|process| !matches!(process.try_wait(), Ok(None)))
     }
 }
 
 impl<S: System> ServerGroup for Servers<S> {
-    type Client = S;
+    const JIT_TIME: Duration = S::JIT_TIME;
 
     async fn leader(&mut self) -> Result<usize> {
         wait_for("there is a leader", async || {
             for (n, server) in self.addresses.iter().enumerate() {
-                let status = ask(S::status_address(server), S::STATUS_REQUEST).await;
-                if status.is_ok_and(|status| S::is_leader(n, &status)) {
+                if S::is_leader(n, server).await.unwrap_or(false) {
                     return Some(n);
                 }
             }
@@ -182,23 +196,26 @@ impl<S> Drop for Servers<S> {
     }
 }
 
-fn free_addresses() -> Result<Vec<Addresses>> {
+/// Returns addresses for three servers, and for the service.
+fn free_addresses(is_delayed: bool) -> Result<(Vec<Addresses>, String)> {
     // Keep all ports until the last one is found, so that they differ.
-    let listeners = (0..9).map(|_| TcpListener::bind("127.0.0.1:0"));
+    let listeners = (0..10).map(|_| TcpListener::bind("127.0.0.1:0"));
     let listeners = listeners.collect::<io::Result<Vec<_>>>()?;
-    let address = |n: usize| anyhow::Ok(listeners[n].local_addr()?.to_string());
-    let addresses = (0..3).map(|n| {
+    let address = |n: usize| listeners[n].local_addr();
+    let servers = (0..3).map(|n| {
+        let peer = address(3 * n + 1)?;
         Ok(Addresses {
-            client: address(3 * n)?,
-            peer: address(3 * n + 1)?,
-            other: address(3 * n + 2)?,
+            client: address(3 * n)?.to_string(),
+            peer: peer.to_string(),
+            advertised: if is_delayed { delays::relay(peer)? } else { peer }.to_string(),
+            other: address(3 * n + 2)?.to_string(),
         })
     });
-    addresses.collect()
+    Ok((servers.collect::<Result<_>>()?, address(9)?.to_string()))
 }
 
 /// Sends a request, and returns everything until the server closes the connection.
-async fn ask(address: &str, request: &str) -> Result<String> {
+pub(crate) async fn ask(address: &str, request: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(request.as_bytes()).await?;
     let mut response = Vec::new();

@@ -5,13 +5,16 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytes::{Buf, BufMut, BytesMut};
 
-use super::servers::{Addresses, System};
+use super::servers::{Addresses, System, ask};
 use crate::closed_loop::{Connection, Request, VALUE, key};
 use crate::wire::Wire;
+
+mod bank;
 
 /// Types of requests.
 const CREATE: i32 = 1;
@@ -21,25 +24,51 @@ const SYNC: i32 = 9;
 /// Request number of all [`SYNC`] requests.
 const SYNC_NUMBER: i32 = i32::MAX;
 const NODE_EXISTS: i32 = -110;
+/// End of a [`GET_DATA`] request.
+const NO_WATCH: &[u8] = &[0];
 
 pub(crate) struct ZooKeeper(Wire);
 
 impl ZooKeeper {
-    fn put(&mut self, number: i32, kind: i32, path: &str, rest: &[u8]) {
-        let mut packet = Vec::new();
-        packet.put_i32(number);
-        packet.put_i32(kind);
-        put_bytes(&mut packet, format!("/{path}").as_bytes());
-        packet.put_slice(rest);
-        put_bytes(&mut self.0.outgoing, &packet);
+    fn put(&mut self, number: i32, kind: i32, name: &str, rest: &[u8]) {
+        let mut body = Vec::new();
+        put_path(&mut body, name);
+        body.put_slice(rest);
+        self.put_request(number, kind, &body);
     }
 
-    /// Returns the number of the next response, and its error code.
-    async fn next(&mut self) -> Result<(i32, i32)> {
+    fn put_request(&mut self, number: i32, kind: i32, body: &[u8]) {
+        let out = &mut self.0.outgoing;
+        out.put_u32(8 + body.len() as u32);
+        out.put_i32(number);
+        out.put_i32(kind);
+        out.put_slice(body);
+    }
+
+    fn create(&mut self, name: &str, data: &str) {
+        let mut rest = Vec::new();
+        put_bytes(&mut rest, data.as_bytes());
+        // All rights for everyone. The last field is for persistent nodes.
+        rest.put_i32(1);
+        rest.put_i32(31);
+        put_bytes(&mut rest, b"world");
+        put_bytes(&mut rest, b"anyone");
+        rest.put_i32(0);
+        self.put(0, CREATE, name, &rest);
+    }
+
+    /// Returns the number of the next response, its error code, and its body.
+    async fn next(&mut self) -> Result<(i32, i32, BytesMut)> {
         let mut packet = self.0.read(take_packet).await?;
         let number = packet.try_get_i32()?;
         let _transaction = packet.try_get_i64()?;
-        Ok((number, packet.try_get_i32()?))
+        Ok((number, packet.try_get_i32()?, packet))
+    }
+
+    async fn next_success(&mut self) -> Result<(i32, BytesMut)> {
+        let (number, error, body) = self.next().await?;
+        ensure!(error == 0, "a request failed with the code {error}");
+        Ok((number, body))
     }
 }
 
@@ -73,8 +102,7 @@ impl Connection for ZooKeeper {
             Request::Get(key) => {
                 // Without this, a read can return old data.
                 self.put(SYNC_NUMBER, SYNC, &key, &[]);
-                // No watch.
-                self.put(number, GET_DATA, &key, &[0]);
+                self.put(number, GET_DATA, &key, NO_WATCH);
             }
         }
         Ok(())
@@ -82,8 +110,7 @@ impl Connection for ZooKeeper {
 
     async fn response(&mut self) -> Result<u64> {
         loop {
-            let (number, error) = self.next().await?;
-            ensure!(error == 0, "a request failed with the code {error}");
+            let (number, _) = self.next_success().await?;
             if number != SYNC_NUMBER {
                 return Ok(u64::try_from(number)?);
             }
@@ -93,7 +120,7 @@ impl Connection for ZooKeeper {
 
 impl System for ZooKeeper {
     const INSTALL: &str = "apt install zookeeper, or set CLASSPATH to its jars";
-    const STATUS_REQUEST: &str = "srvr";
+    const JIT_TIME: Duration = Duration::from_secs(6);
 
     fn command(n: usize, servers: &[Addresses], folder: &Path) -> Result<Command> {
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
@@ -103,8 +130,10 @@ impl System for ZooKeeper {
             folder.display(),
             port(&servers[n].client),
         );
-        for (n, server) in servers.iter().enumerate() {
-            writeln!(config, "server.{n}={}:{}", server.peer, port(&server.other))?;
+        for (id, server) in servers.iter().enumerate() {
+            // A server listens at the address that it finds for itself.
+            let address = if id == n { &server.peer } else { &server.advertised };
+            writeln!(config, "server.{id}={address}:{}", port(&server.other))?;
         }
         fs::write(folder.join("zoo.cfg"), config)?;
         fs::write(folder.join("myid"), n.to_string())?;
@@ -118,30 +147,24 @@ impl System for ZooKeeper {
         Ok(command)
     }
 
-    fn is_leader(_n: usize, status: &str) -> bool {
-        status.contains("Mode: leader")
+    async fn is_leader(_n: usize, server: &Addresses) -> Result<bool> {
+        Ok(ask(&server.client, "srvr").await?.contains("Mode: leader"))
     }
 
     /// Creates all keys.
-    async fn prepare(address: &str, keys: u64) -> Result<()> {
-        let mut connection = Self::open(address).await?;
-        // No data, and all rights for everyone. The last field is for persistent nodes.
-        let mut rest = Vec::new();
-        put_bytes(&mut rest, &[]);
-        rest.put_i32(1);
-        rest.put_i32(31);
-        put_bytes(&mut rest, b"world");
-        put_bytes(&mut rest, b"anyone");
-        rest.put_i32(0);
-        for number in 0..keys {
-            connection.put(0, CREATE, &key(number), &rest);
-        }
+    async fn prepare(servers: &[Addresses], _service: &str, keys: u64) -> Result<()> {
+        let mut connection = Self::open(&servers[0].client).await?;
+        (0..keys).for_each(|number| connection.create(&key(number), ""));
         for _ in 0..keys {
-            let (_, error) = connection.next().await?;
+            let (_, error, _) = connection.next().await?;
             ensure!([0, NODE_EXISTS].contains(&error), "cannot create a node: {error}");
         }
         Ok(())
     }
+}
+
+fn put_path(out: &mut Vec<u8>, name: &str) {
+    put_bytes(out, format!("/{name}").as_bytes());
 }
 
 /// Appends bytes with their length. A packet has the same format.

@@ -1,0 +1,111 @@
+//! A bar chart of the main results, as SVG.
+//!
+//! The chart has no background, and its colours have enough contrast to both white and black.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+
+use super::SystemName;
+use super::ratios::{Figure, with_commas};
+use super::results::{Medians, Table};
+
+/// Two panels are in a line.
+const PANELS: [Figure; 6] = [
+    Figure { table: Table::Writes, load: ("in-flight", 256) },
+    Figure { table: Table::Reads, load: ("in-flight", 256) },
+    Figure { table: Table::Writes, load: ("in-flight", 1024) },
+    Figure { table: Table::Writes, load: ("in-flight", 1) },
+    Figure { table: Table::Transfers, load: ("accounts", 10) },
+    Figure { table: Table::Transfers, load: ("accounts", 10_000) },
+];
+const BLUE: &str = "#2f81f7";
+const GREY: &str = "#737d87";
+/// Name, colour and opacity of each bar.
+const BARS: [(SystemName, &str, &str, f64); 6] = [
+    (SystemName::Quorate, "Quorate", BLUE, 1.0),
+    (SystemName::Http, "Quorate, HTTP", BLUE, 0.6),
+    (SystemName::Nats, "NATS", GREY, 0.6),
+    (SystemName::Etcd, "etcd", GREY, 0.6),
+    (SystemName::ZooKeeper, "ZooKeeper", GREY, 0.6),
+    (SystemName::Restate, "Restate", GREY, 0.6),
+];
+/// Sizes in pixels.
+const PANEL_WIDTH: usize = 380;
+const NAME_WIDTH: usize = 110;
+const LONGEST_BAR: f64 = 195.0;
+const LINE_HEIGHT: usize = 20;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// Results of `compare --json`
+    json: PathBuf,
+    /// File for the chart
+    svg: PathBuf,
+}
+
+pub(crate) fn run(Arguments { json, svg }: &Arguments) -> Result<()> {
+    let read = || anyhow::Ok(serde_json::from_slice(&fs::read(json)?)?);
+    write(&Medians(read().with_context(|| format!("read {}", json.display()))?), svg)
+}
+
+pub(super) fn write(medians: &Medians, file: &Path) -> Result<()> {
+    let (mut body, mut height) = (String::new(), 0);
+    for line in PANELS.chunks(2) {
+        let top = height;
+        for (column, figure) in line.iter().enumerate() {
+            height = height.max(panel(&mut body, medians, *figure, column * PANEL_WIDTH, top)?);
+        }
+    }
+    ensure!(!body.is_empty(), "the results have nothing that the chart shows");
+    let (width, height) = (2 * PANEL_WIDTH, height - LINE_HEIGHT / 2);
+    let svg = format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" \
+         viewBox=\"0 0 {width} {height}\" font-family=\"system-ui, sans-serif\" font-size=\"13\" \
+         fill=\"{GREY}\">\n<title>Speed of Quorate beside other systems</title>\n{body}</svg>\n"
+    );
+    fs::write(file, svg).with_context(|| format!("write {}", file.display()))
+}
+
+/// Draws a figure of all systems that have it. Returns where the panel below begins.
+fn panel(
+    out: &mut String,
+    medians: &Medians,
+    figure: Figure,
+    left: usize,
+    top: usize,
+) -> Result<usize> {
+    let bars = BARS.iter().filter_map(|bar| Some((bar, figure.of(medians, bar.0)?)));
+    let bars: Vec<_> = bars.collect();
+    let Some(largest) = bars.iter().map(|(_, value)| *value).reduce(f64::max) else {
+        return Ok(top);
+    };
+    let hint = if figure.is_time() { " (less is better)" } else { "" };
+    let (title, mut y) = (figure.title(), top + 16);
+    writeln!(
+        out,
+        r#"<text x="{left}" y="{y}"><tspan font-weight="700">{title}</tspan>{hint}</text>"#
+    )?;
+    y += 2;
+    for ((_, name, colour, opacity), value) in bars {
+        y += LINE_HEIGHT;
+        let (x, width) = (left + NAME_WIDTH, (value / largest * LONGEST_BAR).max(1.0));
+        let (bar_top, name_end, label_start) = (y - 11, x - 8, x as f64 + width + 6.0);
+        let label = if figure.is_time() { format!("{value:.2} ms") } else { rate(value) };
+        writeln!(
+            out,
+            r#"<text x="{name_end}" y="{y}" text-anchor="end">{name}</text>
+<rect x="{x}" y="{bar_top}" width="{width:.1}" height="13" rx="2" fill="{colour}" opacity="{opacity}"/>
+<text x="{label_start:.1}" y="{y}">{label}</text>"#
+        )?;
+    }
+    Ok(y + LINE_HEIGHT)
+}
+
+/// Rounds a rate to three digits.
+fn rate(value: f64) -> String {
+    let step = 10_f64.powf(value.log10().floor() - 2.0).max(1.0);
+    with_commas(((value / step).round() * step) as u64)
+}

@@ -1,0 +1,46 @@
+//! Builds what a comparison needs, and starts this program again in the surroundings for it.
+
+use std::convert::Infallible;
+use std::env;
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use quorate_tests::{Profile, quorate_binary};
+
+use super::{Arguments, Part, SystemName, delays, ledger, restate};
+
+/// Runs a command in a network that has only loopback. Needs no root.
+const OWN_NETWORK: [&str; 7] =
+    ["unshare", "--map-root-user", "--net", "sh", "-c", "ip link set lo up && exec \"$@\"", "sh"];
+
+/// Replaces this process. Returns only if that fails.
+pub(super) fn exec(binary: Option<&Path>, arguments: &Arguments) -> Result<Infallible> {
+    let mut line: Vec<OsString> = Vec::new();
+    if arguments.systems.contains(&SystemName::Restate) {
+        restate::server()?;
+        // Restate asks the internet for its newest version, even without telemetry.
+        line.extend(OWN_NETWORK.map(Into::into));
+    }
+    if arguments.delayed {
+        line.extend(delays::slow_syncs().map(Into::into));
+    }
+    line.push(env::current_exe()?.into());
+    line.extend(env::args_os().skip(1));
+    line.push("--launched".into());
+
+    // Builds may need the network, and must not be slowed down.
+    let quorate = binary.map_or_else(|| quorate_binary(Profile::Release), |it| Ok(it.into()))?;
+    if binary.is_none() {
+        line.extend(["--binary".into(), quorate.clone().into()]);
+    }
+    let needs_ledger = arguments.systems.contains(&SystemName::Quorate)
+        && arguments.parts.contains(&Part::Transfers);
+    if needs_ledger && arguments.ledger.is_none() {
+        line.extend(["--ledger".into(), ledger::build(&quorate)?.into()]);
+    }
+    let error = Command::new(&line[0]).args(&line[1..]).exec();
+    Err(error).with_context(|| format!("run {}", line[0].display()))
+}

@@ -1,0 +1,137 @@
+//! The summary of a comparison. Ratios carry over to other machines better than the values do.
+
+use super::SystemName::{self, Etcd, Http, Nats, Quorate, Restate, ZooKeeper};
+use super::results::{Filter, Medians, Table, round};
+use crate::machine::name;
+
+const PEERS: [SystemName; 4] = [Etcd, ZooKeeper, Nats, Restate];
+/// The load at which the costs are shown.
+const BUSY: Filter = ("in-flight", 256);
+
+/// A main result: the median time of a single request, or else a rate.
+#[derive(Clone, Copy)]
+pub(super) struct Figure {
+    pub(super) table: Table,
+    pub(super) load: Filter,
+}
+
+impl Figure {
+    fn all(medians: &Medians) -> impl Iterator<Item = Self> {
+        [(Table::Writes, "in-flight"), (Table::Reads, "in-flight"), (Table::Transfers, "accounts")]
+            .into_iter()
+            .flat_map(|(table, column)| {
+                medians.loads(table, column).into_iter().map(move |load| Self { table, load })
+            })
+    }
+
+    /// Returns true if less is better.
+    pub(super) fn is_time(self) -> bool {
+        self.load == ("in-flight", 1)
+    }
+
+    pub(super) fn of(self, medians: &Medians, system: SystemName) -> Option<f64> {
+        let column = if self.is_time() { "p50-ms" } else { "ops-per-second" };
+        medians.get(self.table, self.load, system, column)
+    }
+
+    pub(super) fn title(self) -> String {
+        let table = name(self.table);
+        match self.load {
+            _ if self.is_time() => format!("time of a single {}", table.trim_end_matches('s')),
+            ("in-flight", count) => format!("{table}/s, {count} in flight"),
+            (what, count) => format!("{table}/s, {} {what}", with_commas(count)),
+        }
+    }
+
+    /// Compares a system with the best of `others`, which the line names.
+    fn against(self, medians: &Medians, system: SystemName, others: &[SystemName]) -> Option<Line> {
+        let values = others.iter().filter_map(|other| Some((*other, self.of(medians, *other)?)));
+        let merit = |value: f64| if self.is_time() { -value } else { value };
+        let (best, value) = values.max_by(|a, b| merit(a.1).total_cmp(&merit(b.1)))?;
+        let text = format!("{}: {} / {}", self.title(), name(system), name(best));
+        Some((text, self.of(medians, system)? / value))
+    }
+}
+
+/// Writes 10000 as 10,000.
+pub(super) fn with_commas(number: u64) -> String {
+    match number {
+        ..1000 => number.to_string(),
+        _ => format!("{},{:03}", with_commas(number / 1000), number % 1000),
+    }
+}
+
+type Line = (String, f64);
+
+pub(super) fn print(medians: &Medians) {
+    for (heading, lines) in sections(medians).into_iter().filter(|(_, lines)| !lines.is_empty()) {
+        println!("\n{heading}");
+        lines.iter().for_each(|(text, value)| println!("  {text:<66} {:>8}", round(*value)));
+    }
+}
+
+fn sections(medians: &Medians) -> [(&'static str, Vec<Line>); 5] {
+    let against = |system, others: &[SystemName]| -> Vec<Line> {
+        Figure::all(medians).filter_map(|it| it.against(medians, system, others)).collect()
+    };
+    let baseline = |system: SystemName| against(system, system.baseline().as_slice());
+    [
+        ("HTTP against sessions", against(Http, &[Quorate])),
+        ("against the best peer", against(Quorate, &PEERS)),
+        ("HTTP against Restate", against(Http, &[Restate])),
+        ("against the baseline", [baseline(Quorate), baseline(Http)].concat()),
+        ("costs of writes with 256 in flight", costs(medians)),
+    ]
+}
+
+fn costs(medians: &Medians) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for (text, system, column, is_of_nodes) in [
+        ("µs of CPU for each, load with the Rust client", Quorate, "load-cpu-us", false),
+        ("µs of CPU for each, all nodes", Quorate, "server-cpu-us", true),
+        ("µs of CPU for each, all nodes, HTTP", Http, "server-cpu-us", true),
+        ("MiB of the largest node, HTTP", Http, "memory-mib", true),
+        ("threads of the largest node, HTTP", Http, "threads", true),
+    ] {
+        let get = |system| medians.get(Table::Writes, BUSY, system, column);
+        let Some(value) = get(system) else { continue };
+        lines.push((text.to_owned(), value));
+        // The baseline is driven by the same client library.
+        if is_of_nodes && let Some(baseline) = system.baseline().and_then(get) {
+            lines.push((format!("  against {baseline} of the baseline"), value / baseline));
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compare::results::{Results, Row};
+
+    #[test]
+    fn best_peer_has_the_shortest_time_or_the_highest_rate_at_its_best_load() {
+        let mut results = Results::default();
+        let mut add = |system, table, load: &[_], rate, time| {
+            let values = vec![("ops-per-second", rate), ("p50-ms", time)];
+            results.add(system, Row { table, load: load.to_vec(), values });
+        };
+        let transfers = |in_flight| [("accounts", 10), ("in-flight", in_flight)];
+        for (system, time) in
+            [(Quorate, 3.0), (Quorate, 90.0), (Quorate, 1.0), (Etcd, 4.0), (Nats, 2.0)]
+        {
+            add(system, Table::Writes, &[("in-flight", 1)], 1.0, time);
+        }
+        add(Quorate, Table::Transfers, &transfers(64), 800.0, 1.0);
+        add(Etcd, Table::Transfers, &transfers(5), 400.0, 1.0);
+        add(Etcd, Table::Transfers, &transfers(64), 100.0, 1.0);
+        add(ZooKeeper, Table::Transfers, &transfers(64), 200.0, 1.0);
+
+        let [_, (_, lines), ..] = sections(&results.medians());
+        let expected = [
+            ("time of a single write: quorate / nats".to_owned(), 1.5),
+            ("transfers/s, 10 accounts: quorate / etcd".to_owned(), 2.0),
+        ];
+        assert_eq!(lines, expected);
+    }
+}

@@ -1,0 +1,94 @@
+//! Restate, with the service in `restate/service.js`.
+
+use std::env::consts::ARCH;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use super::servers::{Addresses, System};
+use crate::closed_loop::{self, Connection as _, Request, VALUE};
+use crate::http::{HttpConnection, Routes};
+
+const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/restate");
+/// So many keys reach every partition.
+const PROBE_KEYS: u64 = 32;
+
+pub(super) struct Restate;
+
+/// Returns the server itself. The package's own command is a script, whose child would outlive it.
+pub(super) fn server() -> Result<PathBuf> {
+    let arch = if ARCH == "aarch64" { "arm64" } else { "x64" };
+    let file = format!("node_modules/@restatedev/restate-server-linux-{arch}/bin/restate-server");
+    let file = Path::new(PACKAGE).join(file);
+    ensure!(file.exists(), "Restate is not installed: {}", Restate::INSTALL);
+    Ok(file)
+}
+
+impl Routes for Restate {
+    fn encode(request: &Request) -> (String, String) {
+        match request {
+            Request::Set(key) => (format!("/kv/{key}/set"), format!("\"{VALUE}\"")),
+            Request::Get(key) => (format!("/kv/{key}/get"), String::new()),
+        }
+    }
+}
+
+impl System for Restate {
+    const INSTALL: &str = "install Node.js 22 or later, and run `npm ci` in bench/restate";
+    const JIT_TIME: Duration = Duration::from_secs(4);
+
+    fn command(n: usize, servers: &[Addresses], folder: &Path) -> Result<Command> {
+        let Addresses { client, peer, advertised, other, .. } = &servers[n];
+        let all: Vec<_> = servers.iter().map(|it| format!("http://{}", it.advertised)).collect();
+        let config = format!(
+            r#"node-name = "server-{n}"
+base-dir = '{folder}'
+auto-provision = {is_first}
+default-replication = 2
+default-num-partitions = 3
+default-journal-retention = "0s"
+disable-telemetry = true
+log-filter = "warn"
+listen-mode = "tcp"
+bind-address = "{peer}"
+advertised-address = "http://{advertised}"
+metadata-client.addresses = {all:?}
+ingress.bind-address = "{client}"
+admin.bind-address = "{other}"
+log-server.rocksdb-disable-wal-fsync = false
+"#,
+            folder = folder.display(),
+            is_first = n == 0,
+        );
+        fs::write(folder.join("restate.toml"), config)?;
+        let mut command = Command::new(server()?);
+        command.arg("--no-logo").arg("--config-file").arg(folder.join("restate.toml"));
+        Ok(command)
+    }
+
+    fn service(address: &str) -> Option<Command> {
+        let mut command = Command::new("node");
+        command.arg(Path::new(PACKAGE).join("service.js")).arg(format!("http://{address}"));
+        // Otherwise the service logs each call.
+        command.env("RESTATE_LOGGING", "ERROR").env("NODE_ENV", "production");
+        Some(command)
+    }
+
+    /// Each partition has a leader of its own, and every server passes requests on to it.
+    async fn is_leader(n: usize, _server: &Addresses) -> Result<bool> {
+        Ok(n == 0)
+    }
+
+    async fn prepare(servers: &[Addresses], service: &str, _keys: u64) -> Result<()> {
+        let mut admin = HttpConnection::<Self>::open(&servers[0].other).await?;
+        admin.post("/deployments", &format!(r#"{{"uri":"http://{service}"}}"#), false)?;
+        admin.response().await?;
+        for server in servers {
+            closed_loop::set_each::<HttpConnection<Self>>(&server.client, 0..PROBE_KEYS, 1).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,141 @@
+//! The values of all rounds, and their medians as tables and as JSON.
+
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+use serde_json::{Value, json};
+
+use super::SystemName;
+use crate::machine::name;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(super) enum Table {
+    Writes,
+    Reads,
+    Transfers,
+    Sessions,
+    Failover,
+    Idle,
+    Delayed,
+}
+
+/// Names and values of the columns that were measured. The first is the main one.
+pub(super) type Values = Vec<(&'static str, f64)>;
+/// Names and values of the columns that describe the load, such as the requests in flight.
+type LoadColumns = Vec<(&'static str, usize)>;
+
+pub(super) struct Row {
+    pub(super) table: Table,
+    pub(super) load: LoadColumns,
+    pub(super) values: Values,
+}
+
+impl Row {
+    /// Creates a row of a table that has only one load.
+    pub(super) fn new(table: Table, values: Values) -> Self {
+        Self { table, load: Vec::new(), values }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Results(BTreeMap<(Table, LoadColumns, SystemName), Vec<Values>>);
+
+impl Results {
+    pub(super) fn add(&mut self, system: SystemName, row: Row) {
+        self.0.entry((row.table, row.load, system)).or_default().push(row.values);
+    }
+
+    /// Returns the load, the median of each value, and how far the rounds are apart in the main value.
+    fn rows(&self) -> impl Iterator<Item = (Table, SystemName, Values)> {
+        self.0.iter().map(|((table, load, system), rounds)| {
+            let sorted = |column: usize| {
+                let mut values: Vec<f64> = rounds.iter().map(|values| values[column].1).collect();
+                values.sort_unstable_by(f64::total_cmp);
+                values
+            };
+            let mut columns: Values = load.iter().map(|(name, n)| (*name, *n as f64)).collect();
+            let names = rounds[0].iter().enumerate();
+            columns.extend(names.map(|(n, (name, _))| (*name, round(median(&sorted(n))))));
+            let main = sorted(0);
+            let spread = (main[main.len() - 1] - main[0]) / median(&main);
+            columns.push(("spread-percent", (100.0 * spread).round()));
+            (*table, *system, columns)
+        })
+    }
+
+    pub(super) fn print(&self) {
+        let mut last_table = None;
+        for (table, system, columns) in self.rows() {
+            if last_table.replace(table) != Some(table) {
+                print!("\n{:<13}", name(table));
+                columns.iter().for_each(|(name, _)| print!("  {name:>7}"));
+                println!();
+            }
+            print!("{:<13}", name(system));
+            columns.iter().for_each(|(name, value)| print!("  {value:>0$}", name.len().max(7)));
+            println!();
+        }
+    }
+
+    pub(super) fn medians(&self) -> Medians {
+        let mut tables = BTreeMap::<_, Vec<Value>>::new();
+        for (table, system, columns) in self.rows() {
+            let mut row = json!({ "system": name(system) });
+            for (name, value) in columns {
+                // Whole numbers get no decimal point.
+                row[name] = if value.fract() == 0.0 { json!(value as u64) } else { json!(value) };
+            }
+            tables.entry(name(table)).or_default().push(row);
+        }
+        Medians(json!(tables))
+    }
+}
+
+/// The results as JSON: for each table, a list of rows.
+pub(super) struct Medians(pub(super) Value);
+
+/// Picks rows by a column of the load, such as `("in-flight", 256)`.
+pub(super) type Filter = (&'static str, u64);
+
+impl Medians {
+    fn rows(&self, table: Table) -> impl Iterator<Item = &Value> {
+        self.0[name(table)].as_array().into_iter().flatten()
+    }
+
+    /// Returns the values that a column of the load has, in ascending order.
+    pub(super) fn loads(&self, table: Table, column: &'static str) -> Vec<Filter> {
+        let values = self.rows(table).filter_map(|row| row[column].as_u64());
+        let mut loads: Vec<_> = values.map(|value| (column, value)).collect();
+        loads.dedup();
+        loads
+    }
+
+    /// Returns a value of a system. If several rows match, the one with the highest rate counts.
+    pub(super) fn get(
+        &self,
+        table: Table,
+        (load, size): Filter,
+        system: SystemName,
+        column: &str,
+    ) -> Option<f64> {
+        let rate = |row: &Value| row["ops-per-second"].as_f64().unwrap_or_default();
+        let rows =
+            self.rows(table).filter(|row| row["system"] == name(system) && row[load] == size);
+        rows.max_by(|a, b| rate(a).total_cmp(&rate(b)))?[column].as_f64()
+    }
+}
+
+fn median(sorted: &[f64]) -> f64 {
+    f64::midpoint(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2])
+}
+
+/// Keeps three digits, or all before the decimal point.
+pub(super) fn round(value: f64) -> f64 {
+    let scale = match value {
+        ..1.0 => 1000.0,
+        1.0..10.0 => 100.0,
+        10.0..100.0 => 10.0,
+        _ => 1.0,
+    };
+    (value * scale).round() / scale
+}

@@ -1,0 +1,53 @@
+//! CPU time, memory and threads that the servers and the load use during a measurement.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use quorate_tests::Usage;
+
+use crate::closed_loop::Phase;
+
+/// Interval at which the memory and the threads of the servers are read.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub(crate) struct Cost {
+    /// Length of the measurement.
+    pub(crate) seconds: f64,
+    /// CPU time of all servers.
+    pub(crate) server_cpu: Duration,
+    /// CPU time of this process.
+    pub(crate) load_cpu: Duration,
+    /// Largest resident memory of a server, in bytes.
+    pub(crate) resident_max: u64,
+    /// Most threads of a server.
+    pub(crate) threads_max: u64,
+}
+
+impl Cost {
+    /// Lets `phase` measure for `length`, and ends it.
+    pub(crate) async fn measure(
+        phase: &Phase,
+        length: Duration,
+        usages: impl Fn() -> Result<Vec<Usage>>,
+    ) -> Result<Self> {
+        let server_cpu = || anyhow::Ok(usages()?.iter().map(|usage| usage.cpu).sum::<Duration>());
+        let load_cpu = || anyhow::Ok(Usage::of(std::process::id())?.cpu);
+        let mut cost = Self::default();
+        let (servers_before, load_before) = (server_cpu()?, load_cpu()?);
+        let started = Instant::now();
+        phase.measure();
+        while started.elapsed() < length {
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
+            for usage in usages()? {
+                cost.resident_max = cost.resident_max.max(usage.resident_bytes);
+                cost.threads_max = cost.threads_max.max(usage.threads);
+            }
+        }
+        phase.end();
+        cost.seconds = started.elapsed().as_secs_f64();
+        cost.server_cpu = server_cpu()? - servers_before;
+        cost.load_cpu = load_cpu()? - load_before;
+        Ok(cost)
+    }
+}
