@@ -9,8 +9,9 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::client::call::CallArgs;
 use crate::commands::{
-    call, cluster, completion, config, console, dev, doctor, explain, generate, identity, limits,
-    man_pages, module, new, query, repair, serve, session, snapshot, stream, version, work,
+    backup, call, cluster, completion, config, console, data, dev, doctor, explain, generate,
+    identity, limits, man_pages, module, new, query, repair, serve, session, snapshot, stream,
+    version, work,
 };
 use crate::compat;
 use crate::options::GlobalArgs;
@@ -86,9 +87,15 @@ pub(crate) enum Command {
     /// Show and change the limits of the cluster
     #[command(subcommand)]
     Limits(limits::LimitsCommand),
+    /// Show the data that the module has stored
+    #[command(subcommand)]
+    Data(data::DataCommand),
     /// Save the data of a cluster, or begin a new one with it
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
+    /// Back up a cluster continuously, and go back to any moment
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
     /// Repair a node that has stopped
     #[command(subcommand)]
     Repair(repair::RepairCommand),

@@ -1,11 +1,13 @@
 //! The commands, each with its arguments and its help. `quorate module build` is in `module/build.rs`.
 
+pub(crate) mod backup;
 pub(crate) mod call;
 pub(crate) mod cluster;
 pub(crate) mod compile;
 pub(crate) mod completion;
 pub(crate) mod config;
 pub(crate) mod console;
+pub(crate) mod data;
 pub(crate) mod dev;
 pub(crate) mod doctor;
 pub(crate) mod explain;

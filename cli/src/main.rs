@@ -14,6 +14,7 @@ mod module_crate;
 mod module_file;
 mod options;
 mod payload;
+mod snapshot_file;
 mod terminal;
 
 use std::process::ExitCode;
@@ -63,7 +64,9 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Cluster(command) => cluster::run(command, options),
         Command::Identity(command) => identity::run(command, options),
         Command::Limits(command) => limits::run(command, options),
+        Command::Data(command) => data::run(command, options),
         Command::Snapshot(command) => snapshot::run(command, options),
+        Command::Backup(command) => backup::run(command, options),
         Command::Repair(command) => repair::run(command, options),
         Command::Config(command) => config::run(command, options),
         Command::Doctor(args) => online(doctor::run(args, options), options),

@@ -3,4 +3,5 @@
 pub mod curve;
 pub mod entry;
 pub mod protocol;
+pub mod segment;
 pub mod zmtp;

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
+use quorate_backup::ClusterId;
 use quorate_node::admin::{
-    ActivatedModuleInfo, ActivationOptions, CheckReport, ClosedSession, ConversionRequest,
-    ConversionResponse, Done, Drain, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus,
-    ModuleLines, ModuleOverview, NewMember, SessionInfo, SessionPage, SnapshotInfo, Status,
-    UploadedModuleInfo,
+    ActivatedModuleInfo, ActivationOptions, ArchiveInfo, CheckReport, ClosedSession, Collections,
+    ConversionRequest, ConversionResponse, DataAt, Done, Drain, Entries, EntrySelection, HashAt,
+    Invitation, LimitChanges, LimitsInfo, MemberStatus, ModuleLines, ModuleOverview, NewMember,
+    SessionInfo, SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
 };
 use quorate_node::compat::VIEW_PATH;
 use quorate_node::modules::{DryRunReport, Mode};
@@ -81,6 +82,15 @@ impl AdminClient {
 
     pub(crate) async fn close_session(&self, id: SessionId) -> Result<ClosedSession> {
         self.post(&format!("/v1/sessions/{id}/close"), &()).await
+    }
+
+    pub(crate) async fn collections(&self, stale: bool) -> Result<DataAt<Collections>> {
+        self.get(&format!("/v1/data?stale={stale}")).await
+    }
+
+    pub(crate) async fn entries(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
+        let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
+        self.get(&format!("/v1/data/entries?{query}")).await
     }
 
     pub(crate) async fn limits(&self) -> Result<LimitsInfo> {
@@ -194,6 +204,16 @@ impl AdminClient {
     pub(crate) async fn delete_snapshot(&self, snapshot: &SnapshotInfo) -> Result<()> {
         let path = format!("/v1/snapshots/{}", snapshot.id);
         self.request(Method::DELETE, &path, Bytes::new()).await.map(drop)
+    }
+
+    /// Gets a segment of the log that begins at `from`. The body is empty if the node has no such entry yet.
+    pub(crate) async fn log(&self, cluster: ClusterId, from: u64) -> Result<Bytes> {
+        let path = format!("/v1/log?from={from}&cluster={cluster}");
+        self.request(Method::GET, &path, Bytes::new()).await
+    }
+
+    pub(crate) async fn archive(&self) -> Result<ArchiveInfo> {
+        self.get("/v1/archive").await
     }
 
     /// Sends any request. The console passes on those of its page with this.

@@ -1,6 +1,7 @@
 //! `quorate dev`: runs a whole cluster in one process, for development.
 
 mod clients;
+mod history;
 mod module_log;
 mod question;
 mod rust_project;
@@ -19,12 +20,13 @@ use quorate_node::Node;
 use quorate_node::config::{BindAddress, Config, Endpoint, ModuleSource, Peers};
 use quorate_raft::network::tls::node_name;
 
+use self::history::History;
 use self::rust_project::RustProject;
 use self::watch::Watch;
 use crate::client::identity;
 use crate::error::{CliError, Result};
 use crate::exit_code::Exit;
-use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR};
+use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
 use crate::local_node::errors::{node_error, start_error};
 use crate::local_node::runtime::{compiler, driver, run_nodes};
 use crate::module_crate::CrateArgs;
@@ -35,6 +37,7 @@ use crate::terminal::signals::Signals;
 
 pub(crate) const HELP: &str = "\
 Prints the HTTP address, the client endpoints, and `ready` when the cluster accepts commands.
+Keeps an archive of its recent past, so `quorate backup history` needs no --from.
 
 With --watch, run it in the directory of a module. Each saved file is then built and deployed over
 the data, and the clients that Cargo.toml names are generated again (docs/typed-clients.md). If the
@@ -119,7 +122,7 @@ fn make_keys(folder: &Path, nodes: u16) -> Result<()> {
         return Ok(());
     }
     let keys = ClusterFolder::create(folder)?;
-    keys.add_operator(FIRST_OPERATOR, false)?;
+    keys.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
     (1..=nodes).try_for_each(|id| keys.add_node(u64::from(id), "127.0.0.1", None).map(drop))
 }
 
@@ -158,15 +161,23 @@ async fn cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
         print(&format!("export QUORATE_IDENTITY={}", operator.display()))?;
     }
     let work = async {
-        let Some(project) = project else {
-            join_all(nodes.iter().map(Node::ready)).await;
-            print("ready")?;
-            return pending().await;
-        };
         let endpoints = nodes.iter().map(|node| node.client_address().into()).collect();
         let options = GlobalArgs { endpoints, identity: operator, ..options.clone() };
         identity::load(&options)?;
-        Watch::run(project, &nodes, args, &options).await
+        let history = History::open(data, &nodes)?;
+        let serve = async {
+            let Some(project) = project else {
+                join_all(nodes.iter().map(Node::ready)).await;
+                history.begun().await;
+                print("ready")?;
+                return pending().await;
+            };
+            Watch::run(project, &nodes, args, &options).await
+        };
+        tokio::select! {
+            served = serve => served,
+            Err(error) = Box::pin(history.keep(&nodes, &options)) => Err(error),
+        }
     };
     let result = tokio::select! {
         // Ctrl-C also ends the compiler, whose failure is then of no interest.

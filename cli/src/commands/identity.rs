@@ -8,7 +8,7 @@ use quorate_node::identity::{CLIENTS, is_name};
 use serde_json::json;
 
 use crate::error::{CliError, Result};
-use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR};
+use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
 use crate::keys::node_config::{CLIENT_PORT, Host, RAFT_PORT, node_config, parse_host};
 use crate::options::GlobalArgs;
 use crate::terminal::confirm::confirm;
@@ -97,6 +97,9 @@ pub(crate) struct OperatorIdentityArgs {
     /// The operator may only look, and send queries
     #[arg(long)]
     viewer: bool,
+    /// The operator may only run `quorate backup run`; all nodes must have this release
+    #[arg(long, conflicts_with = "viewer")]
+    backup: bool,
 }
 
 fn parse_node(text: &str) -> Result<(Option<u64>, Host), String> {
@@ -156,7 +159,7 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
          # Of a new cluster only: the first module, \"kv\", \"counter\", \"work-queue\" or a file.\n\
          [genesis]\nmodule = \"kv\"\n"
     );
-    cluster.add_operator(FIRST_OPERATOR, false)?;
+    cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
     for (id, host) in nodes() {
         cluster.add_node(id, &host.to_string(), Some(&node_config(host, name, id, &members)))?;
     }
@@ -196,7 +199,12 @@ fn client(args: &ClientIdentityArgs, options: &GlobalArgs) -> Result {
 
 fn operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result {
     let IdentityNameArgs { folder, name } = &args.operator;
-    ClusterFolder::open(folder)?.add_operator(name, args.viewer)?;
+    let role = match args {
+        OperatorIdentityArgs { backup: true, .. } => OperatorRole::Backup,
+        OperatorIdentityArgs { viewer: true, .. } => OperatorRole::Viewer,
+        _ => OperatorRole::Admin,
+    };
+    ClusterFolder::open(folder)?.add_operator(name, role)?;
     let identity = folder.join(name);
     let text = |_: &_| {
         let copy = copy_clients(folder);

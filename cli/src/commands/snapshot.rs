@@ -1,12 +1,15 @@
 //! `quorate snapshot` and its subcommands.
 
+mod inspect;
 mod restore;
-mod save;
+pub(crate) mod save;
 
 use clap::Subcommand;
 
+use self::inspect::SnapshotInspectArgs;
 use self::restore::SnapshotRestoreArgs;
 use self::save::SnapshotSaveArgs;
+pub(crate) use self::save::Target;
 use crate::client::online;
 use crate::error::Result;
 use crate::options::GlobalArgs;
@@ -16,6 +19,9 @@ pub(crate) enum SnapshotCommand {
     /// Save the data of a node to a file
     #[command(after_help = save::HELP)]
     Save(SnapshotSaveArgs),
+    /// Check a snapshot file, and show what it contains
+    #[command(after_help = inspect::HELP)]
+    Inspect(SnapshotInspectArgs),
     /// Begin a new cluster with a snapshot
     #[command(after_help = restore::HELP)]
     Restore(SnapshotRestoreArgs),
@@ -24,6 +30,7 @@ pub(crate) enum SnapshotCommand {
 pub(crate) fn run(command: &SnapshotCommand, options: &GlobalArgs) -> Result {
     match command {
         SnapshotCommand::Save(args) => online(save::run(args, options), options),
+        SnapshotCommand::Inspect(args) => inspect::run(args, options),
         SnapshotCommand::Restore(args) => online(restore::run(args, options), options),
     }
 }

@@ -30,6 +30,13 @@ pub(crate) struct ClientKeys {
     pub(crate) secret_key: String,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OperatorRole {
+    Admin,
+    Viewer,
+    Backup,
+}
+
 pub(crate) struct ClusterFolder {
     path: PathBuf,
     authority: Authority,
@@ -71,18 +78,22 @@ impl ClusterFolder {
         Ok(folder)
     }
 
-    pub(crate) fn add_operator(&self, name: &str, is_viewer: bool) -> Result<()> {
+    pub(crate) fn add_operator(&self, name: &str, role: OperatorRole) -> Result<()> {
         let folder = self.path.join(name);
-        let role = if is_viewer { "viewer" } else { "admin" };
+        let (role, rights) = match role {
+            OperatorRole::Admin => ("admin", "command,query"),
+            OperatorRole::Viewer => ("viewer", "query"),
+            OperatorRole::Backup => ("backup", "backup"),
+        };
         self.check_new_client(name)?;
         self.create_certified(&folder, &[format!("{name}.{role}")])?;
-        self.add_client_key(name, is_viewer).map(drop)
+        self.add_client_key(name, rights).map(drop)
     }
 
     pub(crate) fn add_client(&self, name: &str, is_query_only: bool) -> Result<ClientKeys> {
         self.check_new_client(name)?;
         create_folder(&self.path.join(name))?;
-        self.add_client_key(name, is_query_only)
+        self.add_client_key(name, if is_query_only { "query" } else { "command,query" })
     }
 
     /// Deletes a client or operator from the list of each node. Its folder stays, so that nobody
@@ -151,14 +162,13 @@ impl ClusterFolder {
     }
 
     /// Writes the CURVE keys of a client into its folder, and allows it to connect.
-    fn add_client_key(&self, name: &str, is_query_only: bool) -> Result<ClientKeys> {
+    fn add_client_key(&self, name: &str, rights: &str) -> Result<ClientKeys> {
         let key = SecretKey::generate();
         let folder = self.path.join(name);
         create_file(&folder.join(CURVE_KEYS), &format!("{key}\n"))?;
         let token = quorate_node::identity::bearer_token(&key);
         create_file(&folder.join(quorate_node::identity::TOKEN), &format!("{token}\n"))?;
         self.copy(&["cluster.pub"], &folder)?;
-        let rights = if is_query_only { "query" } else { "command,query" };
         self.edit_clients(|clients| {
             let end = if clients.ends_with('\n') { "" } else { "\n" };
             format!("{clients}{end}{name} {} {rights}\n", key.public_key())

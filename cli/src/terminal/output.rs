@@ -14,13 +14,16 @@ use crate::options::{Format, GlobalArgs};
 /// Writes `text` and a line end to standard output. If nobody reads the output any more, the
 /// returned error ends the command without a message.
 pub(crate) fn print(text: &str) -> Result<()> {
+    print_bytes((escape_controls(text.trim_end_matches('\n')) + "\n").as_bytes())
+}
+
+/// Writes like [`print`], but adds and escapes nothing.
+pub(crate) fn print_bytes(bytes: &[u8]) -> Result<()> {
     let mut stdout = io::stdout().lock();
-    writeln!(stdout, "{}", escape_controls(text.trim_end_matches('\n')))
-        .and_then(|()| stdout.flush())
-        .map_err(|error| match error.kind() {
-            io::ErrorKind::BrokenPipe => CliError::output_closed(),
-            _ => CliError::host(format!("cannot write to standard output: {error}")),
-        })
+    stdout.write_all(bytes).and_then(|()| stdout.flush()).map_err(|error| match error.kind() {
+        io::ErrorKind::BrokenPipe => CliError::output_closed(),
+        _ => CliError::host(format!("cannot write to standard output: {error}")),
+    })
 }
 
 /// Writes `value` to standard output, as one line of JSON.

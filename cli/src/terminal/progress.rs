@@ -48,6 +48,11 @@ impl Progress {
         self.bar.set_message(message);
     }
 
+    /// Hides the bar while `print` writes to the terminal.
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.bar.suspend(print)
+    }
+
     /// Removes the bar from the terminal.
     pub(crate) fn end(&self) {
         self.bar.finish_and_clear();

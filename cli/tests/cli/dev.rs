@@ -11,10 +11,10 @@ use quorate_tests::tally::Tally;
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// A running `quorate dev`. It is killed if the test fails.
-struct Dev {
+pub(crate) struct Dev {
     child: Child,
     lines: Vec<String>,
-    endpoint: String,
+    pub(crate) endpoint: String,
 }
 
 impl Drop for Dev {
@@ -25,7 +25,7 @@ impl Drop for Dev {
     }
 }
 
-fn start(nodes: u16) -> Dev {
+pub(crate) fn start(nodes: u16) -> Dev {
     start_with(Command::new(QUORATE), nodes)
 }
 
@@ -47,14 +47,14 @@ fn start_with(mut quorate: Command, nodes: u16) -> Dev {
 }
 
 impl Dev {
-    fn run(&self, arguments: &[&str]) -> Output {
+    pub(crate) fn run(&self, arguments: &[&str]) -> Output {
         let mut command = Command::new(QUORATE);
         command.args(arguments).args(["--endpoints", &self.endpoint, "--timeout", "30s"]);
         command.output().unwrap()
     }
 
     #[track_caller]
-    fn json(&self, arguments: &[&str]) -> serde_json::Value {
+    pub(crate) fn json(&self, arguments: &[&str]) -> serde_json::Value {
         let output = self.run(&[arguments, &["-o", "json"]].concat());
         let errors = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{arguments:?}: {errors}");
@@ -87,7 +87,7 @@ fn check_stream(dev: &Dev) {
     assert_eq!(stream.wait().unwrap().code(), Some(130));
 }
 
-fn interrupt(signal: &str, process: &Child) {
+pub(crate) fn interrupt(signal: &str, process: &Child) {
     let id = process.id().to_string();
     assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
 }

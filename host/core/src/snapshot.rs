@@ -71,6 +71,11 @@ pub fn checked_payload(number: u64, chunk: &[u8]) -> Option<&[u8]> {
     (!payload.is_empty() && chunk_hash(number, payload) == *stored).then_some(payload)
 }
 
+/// Returns true if a first chunk begins like that of a snapshot, even if it is damaged.
+pub fn has_magic(chunk: &[u8]) -> bool {
+    chunk.get(HASH_BYTES..).is_some_and(|payload| payload.starts_with(&MAGIC))
+}
+
 /// Output of a [`SnapshotEncoder`].
 pub trait SnapshotSink {
     /// # Errors

@@ -48,6 +48,9 @@ impl Caller {
         &self,
         mut capabilities: impl Iterator<Item = &'a str>,
     ) -> Result<(), String> {
+        if !self.may_command && !self.may_query {
+            return Err(format!("{} may send neither commands nor queries", self.name));
+        }
         match capabilities.find(|name| !name.starts_with(RESERVED_CAPABILITIES)) {
             Some(capability) if !self.may_command => Err(format!(
                 "{} may not send commands, and so cannot have a session with the capability \

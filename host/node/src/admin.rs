@@ -6,9 +6,11 @@
 
 mod access;
 pub(crate) mod api;
+mod data;
 mod error;
 mod hash;
 mod limits;
+mod log;
 mod members;
 mod modules;
 mod payloads;
@@ -33,6 +35,7 @@ pub use crate::tasks::members::LAG_MAX;
 pub use api::*;
 pub use error::HttpError;
 pub use hash::hash_router;
+pub use log::{LogPart, read_log};
 pub use quorate_http::server::HttpServer;
 pub use server::serve;
 pub(crate) use state::AdminState;
@@ -58,6 +61,8 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/sessions", get(sessions::list))
         .route("/v1/sessions/{id}", get(sessions::show))
         .route("/v1/sessions/{id}/close", post(sessions::close))
+        .route("/v1/data", get(data::collections))
+        .route("/v1/data/entries", get(data::entries))
         .route("/v1/limits", get(limits::show).post(limits::set))
         .route("/v1/members", get(members::list).post(members::invite))
         .route("/v1/members/{id}/remove", post(members::remove))
@@ -69,6 +74,8 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/modules/{hash}/activate", post(modules::activate))
         .route("/v1/modules/{hash}/check", post(modules::check))
         .route("/v1/modules/{hash}/schema", get(modules::schema))
+        .route("/v1/log", get(log::log))
+        .route("/v1/archive", get(log::archive))
         .route("/v1/snapshots", post(snapshots::begin))
         .route("/v1/snapshots/{id}", get(snapshots::show).delete(snapshots::end))
         .route("/v1/snapshots/{id}/{chunk}", get(snapshots::chunk))
@@ -82,10 +89,10 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
             let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/hash, /v1/payloads/convert, \
                         /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/limits, \
                         /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
-                        /v1/modules, /v1/modules/dry-run, /v1/modules/log, \
+                        /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
                         /v1/modules/HASH/check, /v1/modules/HASH/activate, \
                         /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
-                        /v1/snapshots/ID/CHUNK";
+                        /v1/snapshots/ID/CHUNK, /v1/log, /v1/archive";
             HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, "no such path").hint(hint)
         })
         .method_not_allowed_fallback(async || {

@@ -451,8 +451,10 @@ fn parse_client(line: &str) -> Result<(PublicKey, Caller), String> {
         ));
     }
     let rights: Vec<&str> = rights.split(',').collect();
-    if let Some(unknown) = rights.iter().find(|right| !["command", "query"].contains(*right)) {
-        return Err(format!("{unknown:?} is no right; there are `command` and `query`"));
+    // `backup` allows neither commands nor queries. The certificate has this role's rights on the admin API.
+    let known = ["command", "query", "backup"];
+    if let Some(unknown) = rights.iter().find(|right| !known.contains(*right)) {
+        return Err(format!("{unknown:?} is no right; there are `command`, `query` and `backup`"));
     }
     let key = key.parse().map_err(|error: KeyError| error.to_string())?;
     let may_command = rights.contains(&"command");

@@ -7,6 +7,7 @@ pub mod admin;
 pub mod compat;
 pub mod config;
 mod context;
+pub mod data;
 mod data_dir;
 pub mod error_chain;
 mod failpoint;
@@ -31,6 +32,7 @@ pub use settings::{Environment, Settings, Tuning};
 pub use start::config_check::check_config;
 pub use start::error::StartError;
 pub use tasks::members::Members;
+pub use text::rfc3339;
 
 /// Stack of each thread in a node's runtime, in bytes. The threads run queries.
 pub use quorate_engine::THREAD_STACK_BYTES;

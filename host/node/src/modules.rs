@@ -13,10 +13,12 @@ mod log;
 mod log_limiter;
 mod manager;
 mod observer;
+mod payload_text;
 mod readiness;
 mod upload;
 
 pub use activation::{ActivatedModule, ActivationRequest};
+pub use dry_run::{AddedFields, address_to};
 pub use error::{ActivationFailure, Error, NodeReadiness};
 pub use loader::Loader;
 pub(crate) use log::export_name;
@@ -25,6 +27,7 @@ pub(crate) use log_limiter::ModuleLogLimiter;
 pub(crate) use manager::ManagerDeps;
 pub use manager::ModuleManager;
 pub use observer::ModuleObserver;
+pub use payload_text::PayloadText;
 pub use readiness::Quorum;
 pub use upload::UploadedModule;
 

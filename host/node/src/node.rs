@@ -199,6 +199,11 @@ impl Node {
         self.admin.address()
     }
 
+    /// Tells operators that this process keeps an archive in `directory`. Later calls have no effect.
+    pub fn announce_archive(&self, directory: String) {
+        let _ = self.admin_state.archive.set(directory);
+    }
+
     /// Address for programs in any language, if the configuration has one.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.as_ref().map(HttpServer::address)

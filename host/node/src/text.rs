@@ -11,7 +11,7 @@ use serde::{Deserialize as _, Deserializer, Serializer};
 
 /// Formats microseconds since the Unix epoch as RFC 3339. Later years than 9999 become the end of
 /// 9999.
-pub(crate) fn rfc3339(microseconds: u64) -> String {
+pub fn rfc3339(microseconds: u64) -> String {
     const MAX: u64 = 253_402_300_799_999_999;
     let since_epoch = Duration::from_micros(microseconds.min(MAX));
     format_rfc3339_millis(UNIX_EPOCH + since_epoch).to_string()

@@ -107,6 +107,20 @@ pub fn only_member(
     (to_log_entry(entry), state::Membership { position, encoded })
 }
 
+/// Returns the membership that the state keeps for `entry`. Returns `None` for other kinds of entries.
+///
+/// # Errors
+/// If the membership does not decode.
+pub fn membership_of(entry: LogEntry) -> Result<Option<state::Membership>, Error> {
+    let position = entry.position;
+    let Entry { log_id, payload: EntryPayload::Membership(membership) } = to_raft_entry(entry)?
+    else {
+        return Ok(None);
+    };
+    let encoded = encode_stored_membership(&StoredMembership::new(Some(log_id), membership));
+    Ok(Some(state::Membership { position, encoded: encoded.into() }))
+}
+
 pub fn encode_stored_membership(stored: &StoredMembership) -> Vec<u8> {
     let mut out = RecordWriter::new();
     out.u8(VERSION).u8(stored.log_id().is_some().into());

@@ -1,5 +1,6 @@
 //! Commands of the CLI that need a cluster.
 
+mod data_commands;
 mod module_commands;
 mod module_deploy;
 mod session_commands;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_tests::fuzz::{curve, entry, protocol, zmtp};
+use quorate_tests::fuzz::{curve, entry, protocol, segment, zmtp};
 
 /// Runs `body` on each input of a corpus: one line of hexadecimal digits per input.
 fn replay(target: &str, body: impl Fn(&[u8])) {
@@ -40,4 +40,16 @@ fn version_2_messages_that_decode_have_an_encoding() {
 #[test]
 fn log_entries_that_decode_have_an_encoding() {
     replay("core_entry", entry::entry);
+}
+
+#[test]
+fn segments_that_decode_have_one_encoding() {
+    replay("archive_segment", |body| {
+        (0..=body.len()).for_each(|length| segment::segment(&body[..length]));
+        for at in 0..body.len() {
+            let mut changed = body.to_vec();
+            changed[at] ^= 0x81;
+            segment::segment(&changed);
+        }
+    });
 }

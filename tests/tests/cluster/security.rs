@@ -54,7 +54,7 @@ async fn session_belongs_to_the_client_that_opened_it() {
 }
 
 #[tokio::test]
-async fn viewer_changes_nothing() {
+async fn viewer_changes_nothing_and_sees_no_stored_data() {
     let cluster = secure_cluster().await;
     let run = |arguments: &[&str]| {
         let mut command = cluster.quorate_command(arguments);
@@ -69,11 +69,20 @@ async fn viewer_changes_nothing() {
         &["module", "deploy", counter][..],
         &["limits", "set", "sessions-max=1"],
         &["cluster", "token"],
+        &["data", "list"],
+        &["data", "get", "values", "a", "--stale"],
+        &["data", "export"],
         &["call", r#"{"set":{"key":"a","value":"1"}}"#],
     ] {
         let output = run(arguments);
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(errors.contains("error[not-allowed]: "), "{arguments:?}: {errors}");
+    }
+    assert!(cluster.quorate(&["data", "list", "values"]).unwrap().status.success());
+    let logs: String = cluster.ids().into_iter().map(|id| cluster.log(id)).collect();
+    for (name, result) in [("viewer", "not-allowed"), ("admin", "ok")] {
+        let words = ["audit", "/v1/data/entries", name, result];
+        assert!(logs.lines().any(|line| words.iter().all(|word| line.contains(word))), "{logs}");
     }
 }
 

@@ -33,6 +33,21 @@ async fn session_belongs_to_the_client_that_created_it() {
     assert!(matches!(continued, ServerMessage::SessionContinued { .. }), "{continued:?}");
 }
 
+/// The role `backup` has a key only to find the nodes.
+#[tokio::test(start_paused = true)]
+async fn client_without_rights_gets_no_session() {
+    let cluster = Cluster::start().await;
+    let backup = Caller { name: "backup".to_owned(), may_command: false, may_query: false };
+    let mut client = cluster.connect_as(backup).await;
+    let (nonce, creation_key) = (memory::nonce(1), CreationKey([1; 16]));
+    let capabilities = Capabilities::default();
+    client
+        .send(ClientMessage::CreateSession { nonce, creation_key, timeout_ms: 0, capabilities })
+        .await;
+    let refused = client.next().await;
+    assert!(matches!(refused, ServerMessage::SessionRejected { .. }), "{refused:?}");
+}
+
 /// A client that repeats the creation of a session gets the same one. Another client must not.
 #[tokio::test(start_paused = true)]
 async fn creation_key_is_worth_nothing_for_another_client() {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource, checked_payload};
+use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource};
 use quorate_node::error_chain::ErrorChain;
 use quorate_node::repair::new_cluster::{self, ForkError};
 use quorate_storage::file_disk::FileDisk;
@@ -18,6 +18,7 @@ use crate::local_node::config::{ConfigSourceArgs, read_config};
 use crate::local_node::data_dir::NEXT_STEPS;
 use crate::local_node::runtime::driver;
 use crate::options::GlobalArgs;
+use crate::snapshot_file::first_chunk_problem;
 use crate::terminal::input;
 use crate::terminal::output::print_result;
 use crate::terminal::progress::Progress;
@@ -82,7 +83,7 @@ pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Res
     let snapshot = input::open(&args.file).and_then(SnapshotStream::new);
     let snapshot =
         snapshot.map_err(|error| CliError::input(format!("cannot read {file}: {error}")))?;
-    if let Some((problem, hint)) = snapshot.problem() {
+    if let Some((problem, hint)) = first_chunk_problem(&snapshot.next_chunk) {
         let text = format!("cannot restore {file}: {problem}");
         return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(hint));
     }
@@ -103,10 +104,6 @@ pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Res
     print_result(&output, RestoreOutput::text, options)
 }
 
-/// The first bytes of compressed files, and the program that made them.
-const COMPRESSORS: [(&[u8], &str); 4] =
-    [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
-
 /// A snapshot that is read once, from its start to its end, so that it can come from a pipe.
 struct SnapshotStream {
     reader: Box<dyn Read>,
@@ -125,22 +122,6 @@ impl SnapshotStream {
         let mut chunk = Vec::new();
         self.reader.by_ref().take(CHUNK_BYTES_MAX as u64).read_to_end(&mut chunk)?;
         Ok(std::mem::replace(&mut self.next_chunk, chunk))
-    }
-
-    /// Returns the problem and a hint if the first chunk is not that of a snapshot.
-    fn problem(&self) -> Option<(String, String)> {
-        let chunk = &self.next_chunk;
-        if checked_payload(0, chunk).is_some() {
-            return None;
-        }
-        if let Some((_, program)) = COMPRESSORS.iter().find(|(magic, _)| chunk.starts_with(magic)) {
-            let hint =
-                format!("run `{program} -dc FILE | quorate snapshot restore - --config ...`");
-            return Some((format!("it is compressed with {program}"), hint));
-        }
-        let problem =
-            if chunk.is_empty() { "it is empty" } else { "it is damaged, or is not a snapshot" };
-        Some((problem.to_owned(), "`quorate snapshot save` writes a snapshot".to_owned()))
     }
 }
 

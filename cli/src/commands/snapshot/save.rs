@@ -3,6 +3,7 @@
 mod target;
 
 use std::cmp::Reverse;
+use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use quorate_node::admin::{ErrorBody, ErrorCode, SnapshotInfo, Status};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use self::target::Target;
+pub(crate) use self::target::Target;
 use crate::client::admin_api::AdminClient;
 use crate::client::any_node::{ADMIN_HINT, NodeError, first_answer, share_of_time};
 use crate::client::http::RequestError;
@@ -93,6 +94,14 @@ pub(crate) async fn run(args: &SnapshotSaveArgs, options: &GlobalArgs) -> Result
         (true, Format::Json) => eprintln!("{}", serde_json::json!(saved)),
     }
     Ok(Exit::OK)
+}
+
+/// Downloads a snapshot to a file without a name, which vanishes however the process ends.
+pub(crate) async fn to_temporary_file(stale: bool, options: &GlobalArgs) -> Result<File> {
+    let args = SnapshotSaveArgs { file: std::env::temp_dir(), stale };
+    let (target, file) = Target::temporary(&args.file)?;
+    Download { args: &args, target, progress: Progress::new(options) }.run(options).await?;
+    Ok(file)
 }
 
 struct Download<'a> {

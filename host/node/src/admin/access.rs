@@ -36,6 +36,8 @@ pub(super) struct Operator {
 enum Rights {
     Nothing,
     Read,
+    /// Only the status, the log and snapshots.
+    Backup,
     Everything,
 }
 
@@ -52,7 +54,11 @@ impl Operator {
         access: watch::Receiver<Arc<CurveAccess>>,
     ) -> Self {
         let access = Some(access);
-        let roles = [(".admin", Rights::Everything), (".viewer", Rights::Read)];
+        let roles = [
+            (".admin", Rights::Everything),
+            (".viewer", Rights::Read),
+            (".backup", Rights::Backup),
+        ];
         let found = names.iter().find_map(|name| {
             roles.iter().find_map(|(role, rights)| Some((name.strip_suffix(role)?, *rights)))
         });
@@ -73,11 +79,20 @@ impl Operator {
     fn check(&self, request: &Request) -> Result<(), HttpError> {
         let name = &self.name;
         let (message, hint) = match self.rights {
-            Rights::Everything | Rights::Read if !self.is_listed(|_| true) => (
+            Rights::Everything | Rights::Read | Rights::Backup if !self.is_listed(|_| true) => (
                 format!("{name} is not in the list of clients and operators"),
                 "copy the file `clients` to all nodes, and try again after 10 s",
             ),
             Rights::Everything if self.is_listed(|client| client.may_command) => return Ok(()),
+            Rights::Backup if is_for_backup(request) => return Ok(()),
+            Rights::Backup => (
+                format!("{name} may only make backups"),
+                "use the identity of an admin; `quorate identity operator` makes one",
+            ),
+            Rights::Everything | Rights::Read if reads_all_data(request) => (
+                format!("{name} may look at the cluster, but not read its data or its log"),
+                "use the identity of an admin; `quorate identity operator` makes one",
+            ),
             Rights::Everything | Rights::Read if !is_change(request) => return Ok(()),
             Rights::Everything | Rights::Read => (
                 format!("{name} may look, but not change anything"),
@@ -97,14 +112,30 @@ fn is_change(request: &Request) -> bool {
         && !CONVERT_PATHS.contains(&request.uri().path())
 }
 
-/// Refuses requests that the operator may not send. Logs each request that changes something.
+/// The data and the log have the payloads of all clients, and the keys of invited nodes.
+fn reads_all_data(request: &Request) -> bool {
+    is_below(request, "/v1/log") || is_below(request, "/v1/data")
+}
+
+fn is_for_backup(request: &Request) -> bool {
+    ["/v1/status", "/v1/log", "/v1/snapshots"].iter().any(|path| is_below(request, path))
+}
+
+/// Returns true if the request is for `path`, or for a path below it.
+fn is_below(request: &Request, path: &str) -> bool {
+    let rest = request.uri().path().strip_prefix(path);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// Refuses requests that the operator may not send. Logs each request that changes something, or that reads
+/// the data or the log.
 pub(super) async fn authorize(
     Extension(operator): Extension<Operator>,
     request: Request,
     next: Next,
 ) -> Response {
     let allowed = operator.check(&request);
-    let line = is_change(&request).then(|| AuditLine {
+    let line = (is_change(&request) || reads_all_data(&request)).then(|| AuditLine {
         operator,
         method: request.method().clone(),
         path: request.uri().path().to_owned(),
@@ -148,8 +179,10 @@ impl AuditLine {
         let (parts, body) = response.into_parts();
         // Strangers can send requests to `listen.health`, but only for paths that do not exist.
         let without_effect = [StatusCode::NOT_FOUND, StatusCode::METHOD_NOT_ALLOWED];
-        self.is_needed = !without_effect.contains(&parts.status);
-        // Responses to changes are short, and in memory already.
+        // A backup asks every few seconds, also if there are no new entries.
+        let is_empty_read = self.method == Method::GET && parts.status == StatusCode::NO_CONTENT;
+        self.is_needed = !without_effect.contains(&parts.status) && !is_empty_read;
+        // These responses are in memory already.
         let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
         let outcome: Outcome = serde_json::from_slice(&body).unwrap_or_default();
         self.index = outcome.index;

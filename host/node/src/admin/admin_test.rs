@@ -288,7 +288,7 @@ async fn operators_have_the_rights_of_their_certificate() {
             Caller { name: name.to_owned(), may_command: name == "alice", may_query: true };
         (SecretKey::generate().public_key(), rights)
     };
-    let clients = ["alice", "bob", "carol"].map(client).into();
+    let clients = ["alice", "bob", "carol", "vault"].map(client).into();
     let identity = NodeIdentity {
         errors: Vec::new(),
         tls: watch::channel(tls(&authority, &[ANY_NODE, "node-1"])).1,
@@ -310,9 +310,21 @@ async fn operators_have_the_rights_of_their_certificate() {
         ("bob.viewer", "POST", "/v1/payloads/convert", ok),
         ("bob.viewer", "POST", "/v1/modules", forbidden),
         ("bob.viewer", "DELETE", "/v1/snapshots/x", forbidden),
+        ("alice.admin", "GET", "/v1/log?from=1", ok),
+        ("bob.viewer", "GET", "/v1/log?from=1", forbidden),
+        ("bob.viewer", "GET", "/v1/data/entries", forbidden),
+        ("vault.backup", "GET", "/v1/status", ok),
+        ("vault.backup", "GET", "/v1/log?from=1", ok),
+        ("vault.backup", "POST", "/v1/snapshots", ok),
+        ("vault.backup", "GET", "/v1/snapshots/x/0", ok),
+        ("vault.backup", "GET", "/v1/sessions", forbidden),
+        ("vault.backup", "GET", "/v1/data", forbidden),
+        ("vault.backup", "POST", "/v1/modules", forbidden),
+        ("removed.backup", "GET", "/v1/status", forbidden),
         // The list of clients takes the right away that the certificate gives.
         ("carol.admin", "GET", "/v1/status", ok),
         ("carol.admin", "POST", "/v1/modules", forbidden),
+        ("carol.admin", "GET", "/v1/log?from=1", forbidden),
         ("node-2", "GET", "/v1/status", forbidden),
         ("removed.admin", "GET", "/v1/status", forbidden),
     ] {
@@ -330,6 +342,8 @@ async fn operators_have_the_rights_of_their_certificate() {
         ("alice", "/v1/modules", "result=\"ok\" index=\"7\""),
         ("bob", "/v1/modules", "result=\"not-allowed\""),
         ("bob", "/v1/snapshots/x", "result=\"not-allowed\""),
+        ("bob", "/v1/log", "result=\"not-allowed\""),
+        ("vault", "/v1/log", "result=\"ok\""),
         ("carol", "/v1/modules", "result=\"not-allowed\""),
     ] {
         let is_line = |line: &str| {
@@ -338,7 +352,7 @@ async fn operators_have_the_rights_of_their_certificate() {
         };
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
-    assert_eq!(text.lines().count(), 4, "{text}");
+    assert_eq!(text.lines().count(), 12, "{text}");
 
     // Strangers do not reach the API.
     let mut stream = connect(tls(&foreign, &["eve.admin"])).await.unwrap();

@@ -5,6 +5,7 @@
 //! reader of a response ignores unknown fields. An enum in a response has a variant `Unknown`, for the
 //! values of later releases.
 
+mod data;
 mod dry_run;
 mod errors;
 mod limits;
@@ -17,6 +18,7 @@ mod status;
 
 use std::fmt;
 
+pub use data::*;
 pub use dry_run::*;
 pub use errors::*;
 pub use limits::*;

@@ -48,10 +48,7 @@ async fn hash(
         let error = HttpError::new(StatusCode::GATEWAY_TIMEOUT, ErrorCode::NotAppliedYet, message);
         return Err(error.hint("the node is behind; ask again, or with a longer wait-ms"));
     }
-    let hashes = apply_status.hashes();
-    // Only changes are recorded. Between two of them the hash stays the same.
-    let changes = hashes.partition_point(|(changed_at, _)| *changed_at <= index);
-    let Some((_, hash)) = changes.checked_sub(1).and_then(|newest| hashes.get(newest)) else {
+    let Some(hash) = apply_status.hash_at(index) else {
         let message = format!("the hash at entry {index} is no longer known");
         let error = HttpError::new(StatusCode::GONE, ErrorCode::HashForgotten, message);
         return Err(error.hint("ask for a newer index"));

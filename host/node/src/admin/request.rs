@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::{FromRequest, FromRequestParts, Query, Request};
 use axum::http::request::Parts;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::error::HttpError;
@@ -23,6 +24,13 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
         let Query(params) = params.map_err(|error| HttpError::invalid(error.body_text()))?;
         Ok(Self(params))
     }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Freshness {
+    /// Accepts the data that the node has, without asking a majority.
+    #[serde(default)]
+    pub(super) stale: bool,
 }
 
 /// A JSON body. An empty body counts as `{}`.

@@ -16,12 +16,11 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_core::state::Fault;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::state::{SnapshotError, SnapshotReader, StateSnapshot, StateStore};
-use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::api::{ErrorCode, SnapshotInfo};
 use super::error::HttpError;
-use super::request::Params;
+use super::request::{Freshness, Params};
 use super::state::AdminState;
 
 /// Each snapshot is a file as large as the state.
@@ -30,31 +29,11 @@ const SNAPSHOTS_MAX: usize = 2;
 /// any case.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Deserialize)]
-pub(super) struct BeginParams {
-    /// Accepts the data that the node has, without asking a majority.
-    #[serde(default)]
-    stale: bool,
-}
-
 pub(super) async fn begin(
     State(admin): State<Arc<AdminState>>,
-    Params(BeginParams { stale }): Params<BeginParams>,
+    Params(Freshness { stale }): Params<Freshness>,
 ) -> Result<Json<SnapshotInfo>, HttpError> {
-    let group = admin.group()?;
-    if !stale && let Err(not_leader) = group.catch_up().await {
-        let refused = match group.health().problem {
-            None if not_leader.leader.is_some() => not_leader.into(),
-            problem => {
-                let problem = problem.as_deref().unwrap_or("no majority confirms the leader");
-                HttpError::unavailable(
-                    ErrorCode::NoLeader,
-                    format!("the data may be old: {problem}"),
-                )
-            }
-        };
-        return Err(refused.hint("ask another node, or accept old data with `?stale=true`"));
-    }
+    let group = admin.current_group(stale).await?;
     Ok(Json(admin.snapshots.begin(group.state()).await?))
 }
 

@@ -11,6 +11,7 @@ use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{Metrics, Slug, TrapCode};
 use tokio::sync::{Notify, Semaphore};
 
+use super::api::ErrorCode;
 use super::error::HttpError;
 use super::snapshots::ExportedSnapshots;
 use crate::config::Config;
@@ -40,6 +41,8 @@ pub(crate) struct AdminState {
     /// Counts client connections.
     pub(super) client_socket: Arc<dyn ClientSocket>,
     pub(super) identity: Option<NodeIdentity>,
+    /// Directory of the archive that this process keeps.
+    pub(crate) archive: OnceLock<String>,
     scraped: Notify,
     /// Set once the node has started.
     group: OnceLock<Arc<RaftGroup>>,
@@ -71,6 +74,7 @@ impl AdminState {
             uploads: Semaphore::new(UPLOADS_MAX),
             client_socket,
             identity: None,
+            archive: OnceLock::new(),
             scraped: Notify::new(),
             group: OnceLock::new(),
             driver,
@@ -121,5 +125,22 @@ impl AdminState {
     pub(super) fn group(&self) -> Result<&RaftGroup, HttpError> {
         let running = self.started().filter(|group| group.failure().get().is_none());
         running.ok_or_else(HttpError::not_running)
+    }
+
+    /// Returns the running node once its data is as fresh as a query, or at once if `stale` is set.
+    pub(super) async fn current_group(&self, stale: bool) -> Result<&RaftGroup, HttpError> {
+        let group = self.group()?;
+        if !stale && let Err(not_leader) = group.catch_up().await {
+            let refused = match group.health().problem {
+                None if not_leader.leader.is_some() => not_leader.into(),
+                problem => {
+                    let problem = problem.as_deref().unwrap_or("no majority confirms the leader");
+                    let message = format!("the data may be old: {problem}");
+                    HttpError::unavailable(ErrorCode::NoLeader, message)
+                }
+            };
+            return Err(refused.hint("ask another node, or accept old data with `?stale=true`"));
+        }
+        Ok(group)
     }
 }

@@ -39,7 +39,9 @@ use super::error::{ActivationFailure, Error};
 use super::log::{FailedActivation, ModuleLog};
 use super::manager::{ManagerDeps, ModuleManager};
 use crate::admin::api::{DryRunReport, MigrationOutcome, MigrationReport, Mode, Transition};
+pub use added_fields::AddedFields;
 use replay::ReplayComparison;
+pub use replay::address_to;
 use scratch_state::ScratchState;
 
 /// Limits on a migration. The copy of the state is in memory.

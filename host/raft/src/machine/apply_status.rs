@@ -58,7 +58,8 @@ impl ApplyStatus {
             let hash = quorate_core::query::meta(&*view)?.hash;
             let migration = quorate_core::query::migration(&*view)?;
             self.set_migration_step(migration.map(|migration| migration.number));
-            self.add_hash(applied.index, hash);
+            // The hashes of the entries that a snapshot has replaced are unknown.
+            *self.hashes.lock() = VecDeque::from([(applied.index, hash)]);
             self.set_applied(applied.index);
         }
         Ok(())
@@ -77,6 +78,14 @@ impl ApplyStatus {
     /// operations are missing, because they do not change the hash.
     pub fn hashes(&self) -> Vec<(u64, [u8; 32])> {
         self.hashes.lock().iter().copied().collect()
+    }
+
+    /// Returns the state hash after the applied entry at `index`, unless it is forgotten.
+    pub fn hash_at(&self, index: u64) -> Option<[u8; 32]> {
+        let hashes = self.hashes.lock();
+        // Only changes are recorded. Between two of them the hash stays the same.
+        let changes = hashes.partition_point(|(changed_at, _)| *changed_at <= index);
+        hashes.get(changes.checked_sub(1)?).map(|(_, hash)| *hash)
     }
 
     /// Returns a receiver of the index of the last applied entry. The hash of that entry is already

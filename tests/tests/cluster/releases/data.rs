@@ -13,6 +13,8 @@ use quorate_tests::{Cluster, Profile, Settings, kv, quorate_binary, wait_for};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::command_line::stdout;
+
 fn unpack(archive: &str) -> TempDir {
     let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/releases/data");
     let data = tempfile::tempdir().unwrap();
@@ -153,4 +155,27 @@ async fn last_node_of_ed451dc_becomes_a_cluster_without_the_old_sessions() {
     let data = unpack("ed451dc-work-queue");
     let cluster = fork(&data, &["repair", "quorum"]).await;
     assert_job(&connect(&cluster).await, json!("4"), "\"state\":\"failed\"").await;
+}
+
+#[test]
+fn snapshots_of_all_releases_are_inspected_and_exported() {
+    for (archive, module, content) in [
+        ("386b63d-kv", "kv ", r#"{"collection":"values","key":"key-0","text":"välue 0 "}"#),
+        ("386b63d-work-queue", "work-queue ", r#""key":"0u8,1","json":{"#),
+        ("ed451dc-work-queue", "work-queue ", r#""key":"1","json":{"#),
+    ] {
+        let data = unpack(archive);
+        let run = |arguments: &[&str]| {
+            let mut command = Command::new(quorate_binary(Profile::current()).unwrap());
+            stdout(&command.args(arguments).current_dir(&data).output().unwrap())
+        };
+        let inspected: Value =
+            run(&["snapshot", "inspect", "saved.snapshot", "-o", "json"]).parse().unwrap();
+        assert!(inspected["module"].as_str().unwrap().starts_with(module), "{inspected}");
+        let collections = inspected["collections"].as_array().unwrap().iter();
+        let keys: u64 = collections.map(|it| it["keys"].as_u64().unwrap()).sum();
+        let lines = run(&["data", "export", "--snapshot", "saved.snapshot"]);
+        assert_eq!(lines.lines().count() as u64, keys);
+        assert!(lines.contains(content), "{archive}: {lines}");
+    }
 }

@@ -17,7 +17,7 @@ use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
 use crate::terminal::confirm::confirm;
 
-pub(super) struct Target {
+pub(crate) struct Target {
     /// For a regular file: its path after all links.
     path: PathBuf,
     /// Standard output, a pipe or a device.
@@ -26,7 +26,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Asks before a file is replaced. Waits for the reader of a named pipe.
-    pub(super) fn open(path: &Path, options: &GlobalArgs) -> Result<Self> {
+    pub(crate) fn open(path: &Path, options: &GlobalArgs) -> Result<Self> {
         let failed = |error| write_error(path, &error);
         let refuse = |what| Err(CliError::input(format!("{} is {what}", path.display())));
         let stdout = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(failed)?);
@@ -61,12 +61,20 @@ impl Target {
         Ok(Self { path, stream: stream.map(Arc::new) })
     }
 
-    pub(super) fn is_stream(&self) -> bool {
+    /// Creates a file without a name in `directory`. Also returns the file, for reading.
+    pub(super) fn temporary(directory: &Path) -> Result<(Self, File)> {
+        let failed = |error| write_error(directory, &error);
+        let file = tempfile::tempfile_in(directory).map_err(failed)?;
+        let stream = Some(Arc::new(file.try_clone().map_err(failed)?));
+        Ok((Self { path: directory.to_owned(), stream }, file))
+    }
+
+    pub(crate) fn is_stream(&self) -> bool {
         self.stream.is_some()
     }
 
     /// Begins an attempt. A regular file is replaced only when the snapshot is complete.
-    pub(super) fn writer(&self) -> Result<Writer<'_>, NodeError> {
+    pub(crate) fn writer(&self) -> Result<Writer<'_>, NodeError> {
         let (file, temporary) = match &self.stream {
             Some(stream) => (Arc::clone(stream), None),
             None => {
@@ -84,7 +92,7 @@ impl Target {
 }
 
 /// Writes on other threads, so that a full pipe or a slow disk does not delay signals.
-pub(super) struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     target: &'a Target,
     file: Arc<File>,
     temporary: Option<TempPath>,
@@ -92,7 +100,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    pub(super) async fn write(&mut self, chunk: Bytes) -> Result<(), NodeError> {
+    pub(crate) async fn write(&mut self, chunk: Bytes) -> Result<(), NodeError> {
         self.bytes += chunk.len() as u64;
         let file = Arc::clone(&self.file);
         let written = spawn_blocking(move || (&*file).write_all(&chunk)).await;
@@ -113,7 +121,7 @@ impl Writer<'_> {
     }
 
     /// Checks a regular file, and gives it its name. Returns the number of its keys, and the length.
-    pub(super) async fn finish(self) -> Result<(Option<u64>, u64), NodeError> {
+    pub(crate) async fn finish(self) -> Result<(Option<u64>, u64), NodeError> {
         let Self { target, file, temporary, bytes } = self;
         let Some(temporary) = temporary else {
             return Ok((None, bytes));

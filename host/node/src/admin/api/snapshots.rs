@@ -1,4 +1,4 @@
-//! Snapshots that operators save.
+//! Snapshots that operators save, and archives.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,4 +23,11 @@ pub struct SnapshotInfo {
     /// Length of all chunks together. Absent for as long as `chunks`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
+}
+
+/// The archive that the process of a node keeps by itself. Only `quorate dev` has one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveInfo {
+    /// Absolute path on the host of the node.
+    pub directory: Option<String>,
 }

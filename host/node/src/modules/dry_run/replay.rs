@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorate_core::apply::EntryResult;
 use quorate_core::entry::{CommandHeader, Entry, Operation, RequestNumbering};
 use quorate_core::keys;
-use quorate_core::module::{ModuleHash, ModuleReturn};
+use quorate_core::module::{ModuleHash, Trap};
 use quorate_core::query;
 use quorate_core::records::{Record as _, SessionProfile, SessionProgress, half_hash};
 use quorate_core::result::{OperationResult, Response};
@@ -29,6 +29,7 @@ use super::added_fields::AddedFields;
 use super::scratch_state::ScratchState;
 use super::{DryRun, INDEX};
 use crate::admin::api::{AnswerDifference, ReplayReport};
+use crate::modules::PayloadText;
 use crate::modules::error::Error;
 
 /// Time for the commands since the flush, and again for those before it.
@@ -41,8 +42,6 @@ const DIFFERENCES_MAX: usize = 20;
 const EXTENSIONS_MAX: usize = 5;
 /// Bytes of a payload in the report.
 const DISPLAYED_BYTES_MAX: usize = 256;
-/// Time for a module to display one payload, in ticks of the query engine.
-const DISPLAY_TICKS: u64 = 5;
 
 impl DryRun<'_> {
     /// Replays the log since the newest flush.
@@ -156,6 +155,16 @@ fn decode(entry: &[u8]) -> Result<Entry, Fault> {
     Entry::decode(entry).map_err(|error| Fault::new(error.to_string()))
 }
 
+/// Changes an entry for a state in which `new` is active instead of `active`. A command with an idempotency
+/// key names its module, and is refused by any other.
+pub fn address_to(entry: &mut Entry, active: ModuleHash, new: ModuleHash) {
+    for operation in &mut entry.operations {
+        if let Operation::KeyedCommand { header, .. } = operation {
+            header.module = if header.module == active { new } else { active };
+        }
+    }
+}
+
 /// Two copies of one state: `old` with the active module, `new` with the module that is tried out.
 pub(super) struct ReplayComparison<'a> {
     dry_run: &'a DryRun<'a>,
@@ -192,14 +201,7 @@ impl<'a> ReplayComparison<'a> {
     /// Applies an entry to both copies.
     fn apply(&self, index: u64, entry: &mut Entry) -> Result<[EntryResult; 2], Fault> {
         let was = self.dry_run.apply(&self.old, index, entry)?;
-        // A command with an idempotency key names its module, and is refused by any other.
-        for operation in &mut entry.operations {
-            if let Operation::KeyedCommand { header, .. } = operation {
-                let is_for_active = header.module == self.active();
-                header.module =
-                    if is_for_active { self.dry_run.candidate.hash } else { self.active() };
-            }
-        }
+        address_to(entry, self.active(), self.dry_run.candidate.hash);
         Ok([was, self.dry_run.apply(&self.new, index, entry)?])
     }
 
@@ -320,7 +322,15 @@ impl<'a> ReplayComparison<'a> {
         if was != would {
             let display = |answer: &Outcome, module| match answer {
                 Outcome::Success { payload } => {
-                    self.display_payload(module, PayloadKind::Answer, payload)
+                    self.text_of(module).payload(PayloadKind::Answer, payload)
+                }
+                Outcome::ApplicationError { code, payload } => {
+                    let error =
+                        self.text_of(module).payload(PayloadKind::ApplicationError, payload);
+                    format!("error {code}: {error}")
+                }
+                Outcome::Trapped { code } => {
+                    format!("trapped: {}", Trap::from_code(*code).map_or("unknown", Trap::slug))
                 }
                 other => format!("{other:?}").chars().take(DISPLAYED_BYTES_MAX).collect(),
             };
@@ -330,7 +340,7 @@ impl<'a> ReplayComparison<'a> {
                     if self.is_extended(was, would)
             );
             report.add_difference(is_extended, || AnswerDifference {
-                to: self.display_payload(self.active(), PayloadKind::Query, payload),
+                to: self.text_of(self.active()).payload(PayloadKind::Query, payload),
                 was: display(&was, self.active()),
                 would: display(&would, self.dry_run.candidate.hash),
             });
@@ -354,19 +364,17 @@ impl<'a> ReplayComparison<'a> {
             );
             report.add_difference(is_extended, || AnswerDifference {
                 to: format!("{index}:{position}"),
-                was: self.display_result(was, self.active()),
-                would: self.display_result(would, self.dry_run.candidate.hash),
+                was: self.text_of(self.active()).result(was),
+                would: self.text_of(self.dry_run.candidate.hash).result(would),
             });
         }
     }
 
     /// Returns true if the new module's payload only has more fields.
     fn is_extended(&self, was: &[u8], would: &[u8]) -> bool {
-        // Only clients of a module with the codec `json` can skip a field that they do not know.
         let active = self.dry_run.candidate.active.as_ref();
-        let texts = str::from_utf8(was).ok().zip(str::from_utf8(would).ok());
-        active.is_some_and(|active| active.manifest.codec == "json")
-            && texts.is_some_and(|(was, would)| self.added_fields.explain(was, would))
+        active
+            .is_some_and(|active| self.added_fields.explain_payloads(&active.manifest, was, would))
     }
 
     fn active(&self) -> ModuleHash {
@@ -374,38 +382,9 @@ impl<'a> ReplayComparison<'a> {
         candidate.active.as_ref().map_or(candidate.hash, |active| active.hash)
     }
 
-    fn display_result(&self, result: &OperationResult, module: ModuleHash) -> String {
-        let OperationResult::Responded { response, .. } = result else {
-            return format!("{result:?}").chars().take(DISPLAYED_BYTES_MAX).collect();
-        };
-        match response {
-            Response::Success(payload) => {
-                self.display_payload(module, PayloadKind::Response, payload)
-            }
-            Response::ApplicationError { code, payload } => {
-                let payload = self.display_payload(module, PayloadKind::ApplicationError, payload);
-                format!("error {code}: {payload}")
-            }
-            Response::Trapped(trap) => format!("trapped: {}", trap.slug()),
-            Response::Void => "void".to_owned(),
-        }
-    }
-
-    /// Displays a payload as JSON if the module can convert it, or else in hexadecimal.
-    fn display_payload(&self, module: ModuleHash, kind: PayloadKind, payload: &[u8]) -> String {
-        let limits = &self.dry_run.candidate.limits.module;
-        let engine = &self.dry_run.deps.engine;
-        let converted = engine.payload_to_json(module, limits, kind, payload, DISPLAY_TICKS);
-        let json = match converted.map(|ran| ran.outcome) {
-            Ok(Ok(ModuleReturn::Success(json))) => String::from_utf8(json).ok(),
-            _ => None,
-        };
-        let mut text = json.unwrap_or_else(|| hex::encode(payload));
-        if text.len() > DISPLAYED_BYTES_MAX {
-            text.truncate(text.floor_char_boundary(DISPLAYED_BYTES_MAX));
-            text.push('…');
-        }
-        text
+    fn text_of(&self, module: ModuleHash) -> PayloadText<'_> {
+        let (engine, limits) = (&self.dry_run.deps.engine, &self.dry_run.candidate.limits.module);
+        PayloadText { engine, module, limits, bytes_max: DISPLAYED_BYTES_MAX }
     }
 }
 

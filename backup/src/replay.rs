@@ -1,0 +1,277 @@
+//! Rebuilds the state of a cluster: installs a snapshot, and applies the entries after it as a node does.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::apply::{EntryResult, Skip, apply_skipping};
+use quorate_core::module::Manifest;
+use quorate_core::query;
+use quorate_core::snapshot::CHUNK_BYTES_MAX;
+use quorate_core::state::StateView;
+use quorate_raft::encoding::membership_of;
+use quorate_storage::log::EntryKind;
+use quorate_storage::segment::CommittedEntry;
+use quorate_storage::state::{ReceiveError, SnapshotReader};
+
+use crate::archive::Archive;
+use crate::error::{Error, Result};
+use crate::names::{Name, SegmentName, SnapshotName};
+use crate::scratch::{Host, Scratch};
+
+/// A part of the work, for a progress bar.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    ReadingSnapshot,
+    InstallingSnapshot,
+    ApplyingEntries,
+    WritingSnapshot,
+}
+
+/// A state that moves forward through one span. Has one segment in memory.
+#[derive(Debug)]
+pub struct Replay<'a> {
+    archive: &'a Archive<'a>,
+    host: &'a dyn Host,
+    scratch: Scratch,
+    /// Index of the last applied entry.
+    index: u64,
+    /// The state had the cluster's hash at this entry. The hash covers all earlier entries.
+    checked: u64,
+    /// The segments of the span that were not read yet.
+    segments: VecDeque<SegmentName>,
+    current: Option<CurrentSegment>,
+}
+
+#[derive(Debug)]
+struct CurrentSegment {
+    name: SegmentName,
+    hash: Option<[u8; 32]>,
+    /// The entries that are not applied yet.
+    entries: VecDeque<CommittedEntry>,
+}
+
+/// An entry with operations, which is applied but not yet committed to the state.
+pub(crate) struct Step<'a> {
+    pub(crate) scratch: &'a Scratch,
+    pub(crate) before: &'a Arc<dyn StateView>,
+    pub(crate) content: &'a [u8],
+    pub(crate) skips: &'a [Skip],
+    pub(crate) result: &'a EntryResult,
+}
+
+/// The state at one entry, as a snapshot.
+#[derive(Debug)]
+pub struct Export<'a> {
+    pub time_us: u64,
+    pub hash: [u8; 32],
+    /// False if the span ends before the next hash that a node has reported.
+    pub is_hash_checked: bool,
+    pub module: Option<Manifest>,
+    /// The entry that began a migration which is not complete in this state.
+    pub migration_began: Option<u64>,
+    reader: SnapshotReader,
+    /// Owns the file of `reader`.
+    _replay: Replay<'a>,
+}
+
+impl Export<'_> {
+    pub fn chunks(&self) -> u64 {
+        self.reader.chunks()
+    }
+
+    /// # Errors
+    /// If there is no such chunk, or the disk fails.
+    pub async fn chunk(&self, number: u64) -> Result<Bytes> {
+        let chunk = self.reader.chunk(number).await.map_err(Error::fault)?;
+        chunk.ok_or_else(|| Error::fault(format!("the snapshot has no chunk {number}")))
+    }
+}
+
+impl<'a> Replay<'a> {
+    /// Rebuilds the state after the entry at `index`. The calling thread runs modules, and needs the stack
+    /// for that.
+    ///
+    /// # Errors
+    /// If the archive lacks this state, or an object on the way to it is damaged.
+    pub async fn up_to(archive: &'a Archive<'a>, host: &'a dyn Host, index: u64) -> Result<Self> {
+        let mut replay = Self::open(archive, host, archive.snapshot_for(index)?).await?;
+        replay.run_to(index).await?;
+        Ok(replay)
+    }
+
+    /// Makes a snapshot of the state, and then replays on to the next hash that a node has reported.
+    ///
+    /// # Errors
+    /// If this hash differs, or an object on the way to it is damaged.
+    pub async fn export(mut self) -> Result<Export<'a>> {
+        self.host.show_progress(Stage::WritingSnapshot, 0, 0);
+        let view = self.scratch.state.view();
+        let meta = query::meta(&*view)?;
+        let module = query::active_module(&*view)?.map(|active| active.manifest);
+        let migration = query::migration(&*view)?.filter(|it| it.holds_events());
+        drop(view);
+        let reader = self.scratch.export().await?;
+        Ok(Export {
+            time_us: meta.time_us,
+            hash: meta.hash,
+            is_hash_checked: self.check_hash().await?,
+            module,
+            migration_began: migration.map(|migration| migration.next.index),
+            reader,
+            _replay: self,
+        })
+    }
+
+    pub(crate) async fn open(
+        archive: &'a Archive<'a>,
+        host: &'a dyn Host,
+        snapshot: SnapshotName,
+    ) -> Result<Self> {
+        let scratch = Scratch::new(host, archive.cluster)?;
+        let index = snapshot.upload.index;
+        let mut end = index;
+        let segments = archive.catalog.segments_after(index).map_while(|(segment, _)| {
+            let follows = segment.first <= end + 1;
+            end = end.max(segment.last);
+            follows.then_some(segment)
+        });
+        let segments = segments.collect();
+        let replay =
+            Self { archive, host, scratch, index, checked: index, segments, current: None };
+        replay.install(snapshot).await?;
+        Ok(replay)
+    }
+
+    async fn install(&self, snapshot: SnapshotName) -> Result<()> {
+        let Self { archive, host, scratch, .. } = self;
+        let refused = |name, error| match error {
+            ReceiveError::Fault(fault) => Error::Fault(fault),
+            error => archive.damaged(name, error),
+        };
+        let mut receiver = scratch.state.receive().await?;
+        for number in 0..snapshot.parts {
+            host.show_progress(Stage::ReadingSnapshot, number, snapshot.parts);
+            let name = Name::Part(snapshot.upload, number);
+            let part = archive.read(name).await?;
+            for chunk in part.chunks(CHUNK_BYTES_MAX) {
+                let accepted = receiver.accept(receiver.next_chunk(), part.slice_ref(chunk)).await;
+                accepted.map_err(|error| refused(name, error))?;
+            }
+        }
+        host.show_progress(Stage::InstallingSnapshot, 0, 0);
+        let name = Name::Snapshot(snapshot);
+        let received = receiver.finish().await.map_err(|error| refused(name, error))?;
+        let index = scratch.state.install(received).await?.index;
+        if index != self.index {
+            return Err(archive.damaged(name, format!("it has the state at entry {index}")));
+        }
+        query::load_active_module(&*scratch.state.view(), host.engine())?;
+        Ok(())
+    }
+
+    /// Applies the entries up to `last`, and shows those with operations to `observe`.
+    pub(crate) async fn follow_to<E: From<Error>>(
+        &mut self,
+        last: u64,
+        mut observe: impl AsyncFnMut(Step<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let began = self.index;
+        while self.index < last {
+            let Some(mut current) = self.current.take() else {
+                let name = self.segments.pop_front();
+                let ended = || Error::Incomplete(format!("the archive lacks entry {last}"));
+                self.read(name.ok_or_else(ended)?).await?;
+                continue;
+            };
+            while self.index < last
+                && let Some(entry) = current.entries.pop_front()
+            {
+                self.apply(entry, &mut observe).await?;
+                self.host.show_progress(Stage::ApplyingEntries, self.index - began, last - began);
+            }
+            if !current.entries.is_empty() {
+                self.current = Some(current);
+            } else if let Some(hash) = current.hash {
+                self.compare_hash(hash, current.name)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn run_to(&mut self, last: u64) -> Result<()> {
+        self.follow_to(last, async |_: Step<'_>| Ok(())).await
+    }
+
+    fn compare_hash(&mut self, hash: [u8; 32], segment: SegmentName) -> Result<()> {
+        if query::meta(&*self.scratch.state.view())?.hash != hash {
+            let (first, last) = (self.checked + 1, self.index);
+            let problem = format!(
+                "the entries {first} to {last} lead to other data than they did in the cluster"
+            );
+            return Err(self.archive.damaged(Name::Segment(segment), problem));
+        }
+        self.checked = self.index;
+        Ok(())
+    }
+
+    /// Reads a segment. Checks it even if other segments had all its entries.
+    async fn read(&mut self, name: SegmentName) -> Result<()> {
+        let segment = self.archive.segment(name).await?;
+        let mut entries = VecDeque::from(segment.entries);
+        entries.retain(|it| it.entry.position.index > self.index);
+        self.current =
+            (!entries.is_empty()).then_some(CurrentSegment { name, hash: segment.hash, entries });
+        Ok(())
+    }
+
+    async fn apply<E: From<Error>>(
+        &mut self,
+        CommittedEntry { entry, skips }: CommittedEntry,
+        observe: &mut impl AsyncFnMut(Step<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (scratch, position) = (&self.scratch, entry.position);
+        if entry.kind == EntryKind::Normal {
+            let before: Arc<dyn StateView> = scratch.state.view();
+            let (engine, content, skips) = (self.host.engine(), &*entry.content, &*skips);
+            let result = apply_skipping(&before, engine, position.index, content, skips, None);
+            let result = result.map_err(Error::Fault)?;
+            observe(Step { scratch, before: &before, content, skips, result: &result }).await?;
+            // Otherwise the memtable would keep the old values.
+            drop(before);
+            scratch.state.commit(position, result.writes, None);
+        } else {
+            let membership = membership_of(entry).map_err(Error::fault)?;
+            scratch.state.commit(position, BTreeMap::new(), membership);
+        }
+        self.index = position.index;
+        // Lets the caller notice a signal during a long segment.
+        tokio::task::coop::consume_budget().await;
+        Ok(scratch.state.wait_for_capacity().await.map_err(Error::Fault)?)
+    }
+
+    /// Reads the remaining segments that begin with an applied entry. Returns the last entry with a checked hash.
+    pub(crate) async fn check_rest(mut self) -> Result<u64> {
+        let index = self.index;
+        self.check_hash().await?;
+        for name in self.segments.iter().take_while(|name| name.first <= index) {
+            self.archive.segment(*name).await?;
+        }
+        Ok(self.checked)
+    }
+
+    /// Replays on to a hash that covers the present state. Returns false if the span has none.
+    async fn check_hash(&mut self) -> Result<bool> {
+        let index = self.index;
+        while self.checked < index {
+            match self.current.as_ref().map(|current| current.name.last) {
+                Some(last) => self.run_to(last).await?,
+                None => match self.segments.pop_front() {
+                    Some(name) => self.read(name).await?,
+                    None => return Ok(false),
+                },
+            }
+        }
+        Ok(true)
+    }
+}

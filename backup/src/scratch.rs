@@ -1,0 +1,103 @@
+//! Temporary state stores, in which entries are replayed.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use quorate_engine::Engine;
+use quorate_runtime::drive::Driver;
+use quorate_storage::disk::Disk;
+use quorate_storage::state::{Options, SnapshotReader, StateStore};
+use quorate_storage::{Identity, LogDurability};
+
+use crate::error::{Error, Result};
+use crate::names::ClusterId;
+use crate::replay::Stage;
+
+/// The machine on which a replay runs.
+pub trait Host {
+    fn driver(&self) -> &Driver;
+
+    fn engine(&self) -> &Engine;
+
+    /// Returns an empty disk.
+    fn new_disk(&self) -> io::Result<Arc<dyn Disk>>;
+
+    /// Reports that `done` of `all` steps are complete. `all` is 0 if it is unknown.
+    fn show_progress(&self, _stage: Stage, _done: u64, _all: u64) {}
+}
+
+impl std::fmt::Debug for dyn Host + '_ {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Host")
+    }
+}
+
+/// A state that nobody opens again. Its files are deleted on drop.
+#[derive(Debug)]
+pub(crate) struct Scratch {
+    pub(crate) state: StateStore,
+    disk: Arc<dyn Disk>,
+}
+
+impl Scratch {
+    pub(crate) fn new(host: &dyn Host, cluster: ClusterId) -> Result<Self> {
+        let disk = host.new_disk().map_err(Error::fault)?;
+        let identity = Identity { cluster: cluster.0, node: 0, incarnation: [0; 16] };
+        let options = Options {
+            flush_bytes: 24 << 20,
+            unflushed_bytes_max: 64 << 20,
+            cache_bytes: 64 << 20,
+            spool_free_bytes_min: 0,
+            // A slow pipe may read an export for a long time.
+            spool_age_max: Duration::from_secs(7 * 24 * 3600),
+            ..Options::default()
+        };
+        let driver = host.driver().clone();
+        let state = StateStore::open(Arc::clone(&disk), driver, Arc::new(NoLog), identity, options);
+        Ok(Self { state: state.map_err(Error::fault)?, disk })
+    }
+
+    /// Writes a snapshot of the state to a file beside it.
+    pub(crate) async fn export(&self) -> Result<SnapshotReader> {
+        let snapshot = self.state.build_export_snapshot().await?;
+        let snapshot = snapshot.ok_or_else(|| Error::fault("the state is empty"))?;
+        snapshot.open().await.map_err(Error::fault)
+    }
+
+    /// Replaces the state by that of `other`.
+    pub(crate) async fn copy_from(&self, other: &Self) -> Result<()> {
+        let reader = other.export().await?;
+        let mut receiver = self.state.receive().await?;
+        while let Some(chunk) = reader.chunk(receiver.next_chunk()).await.map_err(Error::fault)? {
+            receiver.accept(receiver.next_chunk(), chunk).await.map_err(Error::fault)?;
+        }
+        reader.snapshot().give_up();
+        self.state.install(receiver.finish().await.map_err(Error::fault)?).await?;
+        Ok(())
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        // The owner of the disk removes what is left.
+        for name in self.disk.list().unwrap_or_default() {
+            let _ = self.disk.remove(&name);
+        }
+    }
+}
+
+/// The entries are in the archive already, so a flush need not wait for them.
+#[derive(Debug)]
+struct NoLog;
+
+impl LogDurability for NoLog {
+    fn newest_sequence(&self) -> u64 {
+        0
+    }
+
+    fn wait_durable(&self, _sequence: u64) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+}

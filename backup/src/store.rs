@@ -1,0 +1,38 @@
+//! The places that can hold an archive.
+
+mod directory;
+mod http;
+mod s3;
+
+use std::{fmt, io};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+
+pub use directory::Directory;
+pub use s3::S3Bucket;
+
+/// Twice the largest object that a copier writes.
+const OBJECT_BYTES_MAX: u64 = 32 << 20;
+
+/// Objects by their paths, whose parts are separated by `/`.
+#[async_trait(?Send)]
+pub trait Store: fmt::Debug {
+    /// Writes a whole object or nothing. Returns when it is durable.
+    async fn put(&self, path: &str, bytes: Bytes) -> io::Result<()>;
+
+    async fn get(&self, path: &str) -> io::Result<Option<Bytes>>;
+
+    /// Succeeds also if there is no such object.
+    async fn delete(&self, path: &str) -> io::Result<()>;
+
+    /// Calls `visit` with the path and the length of each object, in any order.
+    async fn list(&self, visit: &mut dyn for<'p> FnMut(&'p str, u64)) -> io::Result<()>;
+}
+
+fn check_length(bytes: u64) -> io::Result<()> {
+    if bytes > OBJECT_BYTES_MAX {
+        return Err(io::Error::other(format!("no object of an archive has {bytes} bytes")));
+    }
+    Ok(())
+}

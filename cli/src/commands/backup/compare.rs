@@ -1,0 +1,107 @@
+//! `quorate backup compare`: runs archived commands with a new module.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use quorate_backup::compare::{Candidate, Difference, Summary, compare};
+use serde::Serialize;
+use serde_json::json;
+
+use super::location::ArchiveArgs;
+use super::replay::{OriginOutput, ThisHost, cell, check_no_gap, describe, parse_time};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::module_file::read_module;
+use crate::options::{Format, GlobalArgs};
+use crate::payload::read_module_argument;
+use crate::terminal::output::{print, print_json, print_result};
+
+pub(crate) const HELP: &str = "\
+Activates the module on a copy of the data at the start time, with its migration, and runs all later
+commands there. Exits with code 6 if a client would have got another answer. The cluster is not
+involved. JSON has a line for each difference, and then one with the numbers.
+
+Examples:
+  quorate backup compare --module target/tools.wasm
+  quorate backup compare --from s3://backups/orders --module target/tools.wasm --since 7d";
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupCompareArgs {
+    /// File with the new module
+    #[arg(long, value_name = "FILE")]
+    module: PathBuf,
+    /// Argument for the migration, at most 64 KiB; @FILE reads a file
+    #[arg(long, value_name = "TEXT|@FILE")]
+    argument: Option<String>,
+    #[command(flatten)]
+    archive: ArchiveArgs,
+    /// Start at this time, such as 2026-12-26T09:10:00Z, or 2h for two hours ago
+    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse_time)]
+    since: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct DifferenceOutput {
+    #[serde(flatten)]
+    origin: OriginOutput,
+    was: String,
+    would: String,
+}
+
+pub(crate) async fn run(args: &BackupCompareArgs, options: &GlobalArgs) -> Result {
+    let code = read_module(&args.module)?;
+    let argument = read_module_argument(args.argument.as_deref())?;
+    let store = args.archive.store(options).await?;
+    let archive = args.archive.archive(&*store).await?;
+    let host = ThisHost::new(options)?;
+    let show = |Difference { origin, was, would }| {
+        let difference = DifferenceOutput { origin: origin.into(), was, would };
+        host.progress.suspend(|| match options.output {
+            Format::Json => print_json(&difference),
+            Format::Text => print(&difference.text()),
+        })
+    };
+    let candidate = Candidate { code: &code, argument: &argument };
+    let summary = compare(&archive, &host, candidate, args.since, show).await?;
+    host.progress.end();
+    let Summary { searched, compared, differing, extended, skipped } = &summary;
+    let numbers = json!({
+        "compared": compared, "differing": differing, "extended": extended, "skipped": skipped,
+    });
+    print_result(&numbers, |_| summary_text(&summary), options)?;
+    if *differing > 0 {
+        let text = "the new module gives other answers to clients";
+        return Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleAnswersDiffer, text)
+            .hint("the first difference may be the cause of later ones"));
+    }
+    if *compared == 0 {
+        let text = "there are no commands to compare in this time";
+        return Err(CliError::new(Exit::REFUSED, Slug::ArchiveIncomplete, text)
+            .hint("start earlier, with --since"));
+    }
+    check_no_gap(searched)
+}
+
+impl DifferenceOutput {
+    fn text(&self) -> String {
+        let shown =
+            |answer: &str| if answer.is_empty() { "(empty)".to_owned() } else { cell(answer) };
+        let (was, would) = (shown(&self.was), shown(&self.would));
+        format!("{}\n  was    {was}\n  would  {would}", self.origin.row())
+    }
+}
+
+fn summary_text(Summary { searched, compared, differing, extended, skipped }: &Summary) -> String {
+    let entries = describe(searched);
+    let mut text = format!("{differing} of {compared} answers differ, in {entries}");
+    if *extended > 0 {
+        text += &format!("\n{extended} answers only have new fields");
+    }
+    if *skipped > 0 {
+        text += &format!(
+            "\n{skipped} were not compared: they are from a migration, or from an earlier module that \
+             this one cannot replace"
+        );
+    }
+    text
+}

@@ -1,0 +1,202 @@
+//! `quorate backup`, with clusters of `quorate dev`, and with the archive of a release.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::{Child, Command, Output};
+use std::time::Instant;
+
+use quorate_tests::tally::Tally;
+use quorate_tests::{DEADLINE, free_ports};
+use serde_json::{Value, json};
+
+use crate::dev::{interrupt, start};
+
+const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+/// Has the module tally: sessions, a migration to its second version, and two snapshots.
+const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/releases/archive-1");
+
+fn quorate(arguments: &[&str]) -> Output {
+    Command::new(QUORATE).args(arguments).output().unwrap()
+}
+
+fn lines(output: &Output) -> Vec<Value> {
+    let text = String::from_utf8_lossy(&output.stdout);
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// Runs `quorate backup` on an archive, and returns its lines of JSON.
+#[track_caller]
+fn backup(archive: &str, arguments: &[&str]) -> Vec<Value> {
+    let output = quorate(&[&["backup"], arguments, &["--from", archive, "-o", "json"]].concat());
+    assert!(output.status.success(), "{output:?}");
+    lines(&output)
+}
+
+#[track_caller]
+fn assert_fails(output: &Output, code: i32, text: &str) {
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(code) && errors.contains(text), "{output:?}");
+}
+
+/// A running `quorate backup run`. It is killed if the test fails.
+struct Run {
+    child: Child,
+    metrics: String,
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        // Fails if the process has ended already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Run {
+    fn start(endpoint: &str, archive: &str) -> Self {
+        let metrics = format!("127.0.0.1:{}", free_ports());
+        let mut run = Command::new(QUORATE);
+        run.args(["backup", "run", "--to", archive, "--interval", "100ms"]);
+        run.args(["--metrics", &metrics, "--endpoints", endpoint]);
+        Self { child: run.spawn().unwrap(), metrics }
+    }
+
+    fn metric(&self, name: &str) -> Option<f64> {
+        let (mut stream, mut text) = (TcpStream::connect(&self.metrics).ok()?, String::new());
+        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").ok()?;
+        stream.read_to_string(&mut text).ok()?;
+        let start = format!("quorate_backup_{name} ");
+        text.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok())
+    }
+
+    fn wait_until_at_least(&self, name: &str, value: f64) {
+        let deadline = Instant::now() + DEADLINE;
+        while self.metric(name).is_none_or(|found| found < value) {
+            assert!(Instant::now() < deadline, "{name} stays below {value}");
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+    }
+}
+
+#[test]
+fn dev_shows_who_deleted_a_key_and_the_data_before() {
+    let (dev, folder) = (start(1), tempfile::tempdir().unwrap());
+    dev.json(&["call", "set", "key=color", "value=red"]);
+    dev.json(&["call", "set", "key=other", "value=x"]);
+    let deleted = dev.json(&["call", "delete", "key=color"]);
+
+    let changes = lines(&dev.run(&["backup", "history", "values", "color", "-o", "json"]));
+    let [set, delete] = &*changes else { panic!("{changes:?}") };
+    assert_eq!(set["command"], r#"{"set":{"key":"color","value":"red"}}"#);
+    assert_eq!((&delete["index"], &delete["value"]), (&deleted["commit-index"], &Value::Null));
+
+    let file = folder.path().join("before.snapshot");
+    let (file, entry) = (file.to_str().unwrap(), delete["index"].as_str().unwrap());
+    assert_eq!(dev.json(&["backup", "extract", "--before", entry, file])["hash-checked"], true);
+    assert_eq!(
+        dev.json(&["data", "get", "values", "color", "--snapshot", file])["value"],
+        set["value"]["value"]
+    );
+}
+
+#[test]
+fn run_copies_until_sigterm_and_keeps_clusters_apart() {
+    let (dev, folder) = (start(1), tempfile::tempdir().unwrap());
+    let archive = folder.path().join("new/archive");
+    let archive = archive.to_str().unwrap();
+    let mut run = Run::start(&dev.endpoint, archive);
+    run.wait_until_at_least("last_index", 1.0);
+    let set = dev.json(&["call", "set", "key=a", "value=1"]);
+    run.wait_until_at_least("last_index", set["commit-index"].as_str().unwrap().parse().unwrap());
+    assert!(run.metric("age_seconds").unwrap().is_finite());
+    interrupt("-TERM", &run.child);
+    assert_eq!(run.child.wait().unwrap().code(), Some(0));
+    assert_eq!(fs::metadata(archive).unwrap().permissions().mode() & 0o777, 0o700);
+    let cluster = backup(archive, &["list"])[0]["spans"][0]["cluster-id"].clone();
+
+    let mut copy = Command::new("cp");
+    assert!(copy.args(["-r", &format!("{RELEASED}/."), archive]).status().unwrap().success());
+    assert_fails(&quorate(&["backup", "verify", "--from", archive]), 2, "several clusters");
+    let verified = backup(archive, &["verify", "--cluster", &cluster.as_str().unwrap()[..8]]);
+    assert_eq!(verified[0]["hash-checked-index"], verified[0]["last-index"]);
+}
+
+#[test]
+fn age_is_infinite_without_a_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let endpoint = format!("tcp://127.0.0.1:{}", free_ports());
+    let run = Run::start(&endpoint, folder.path().to_str().unwrap());
+    run.wait_until_at_least("failures_total", 1.0);
+    assert_eq!(run.metric("age_seconds"), Some(f64::INFINITY));
+}
+
+#[test]
+fn archive_of_a_release_is_verified_searched_and_restored() {
+    let verified = backup(RELEASED, &["verify", "--all"]).remove(0);
+    assert_eq!(verified["hash-checked-index"], verified["last-index"]);
+    let changes = backup(RELEASED, &["history", "-", "aa", "--since", "1000y"]);
+    let causes: Vec<_> = changes.iter().map(|change| &change["cause"]).collect();
+    assert_eq!(json!(causes), json!(["command", "command", "deployment"]));
+
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("snapshot");
+    let file = file.to_str().unwrap();
+    let extracted = backup(RELEASED, &["extract", file]).remove(0);
+    assert_eq!(
+        extracted["hash"],
+        "98a4a2567739e5197e09912d4c5ecde5c5280d5d34da6094d8d6ee711d487fcc"
+    );
+    let mut restore = Command::new(QUORATE);
+    restore.args(["snapshot", "restore", file, "-o", "json"]);
+    let restored =
+        restore.env("QUORATE_NODE__DATA_DIR", folder.path().join("node")).output().unwrap();
+    assert_eq!(lines(&restored)[0]["index"], extracted["index"], "{restored:?}");
+}
+
+#[test]
+fn compare_fails_if_an_answer_differs() {
+    let folder = tempfile::tempdir().unwrap();
+    let module = folder.path().join("tally.wasm");
+    fs::write(&module, Tally::second().wasm()).unwrap();
+    let compare = |module: &Path, since| {
+        let module = module.to_str().unwrap();
+        quorate(&[
+            "backup", "compare", "--from", RELEASED, "--module", module, "--since", since, "-o",
+            "json",
+        ])
+    };
+    // The first version answered with another number.
+    let output = compare(&module, "1000y");
+    assert_fails(&output, 6, "module-answers-differ");
+    let lines = lines(&output);
+    assert_eq!(
+        (&lines[0]["was"], &lines[0]["would"]),
+        (&json!("010100000000000000"), &json!("020100000000000000"))
+    );
+    assert_eq!(lines.last().unwrap()["differing"], lines.len() - 1);
+    assert_fails(&compare(&module, "9999-01-01T00:00:00Z"), 1, "no commands");
+    assert_fails(&compare(Path::new("Cargo.toml"), "1000y"), 6, "module-rejected");
+}
+
+#[test]
+fn mistakes_are_refused_with_their_cause() {
+    let folder = tempfile::tempdir().unwrap();
+    let empty = folder.path().to_str().unwrap();
+    let (absent, file) = (format!("{empty}/absent"), format!("{empty}/snapshot"));
+    for (arguments, code, text) in [
+        (&["list", "--from", &absent][..], 1, "archive-unreachable"),
+        (&["verify", "--from", empty], 1, "has no backup"),
+        (&["list", "--from", "gs://bucket"], 2, "an archive is a directory"),
+        (&["list", "--from", RELEASED, "--cluster", "xyz"], 2, "no cluster xyz"),
+        (&["run", "--to", empty, "--keep", "1m"], 2, "at least 1h"),
+        (&["extract", "--from", RELEASED, "--entry", "9999", &file], 1, "lacks the state at entry"),
+        (&["extract", "--from", RELEASED, "--at", "2001-01-01T00:00:00Z", &file], 1, "it has"),
+        (&["extract", "--from", RELEASED, "--at", "2001-01-01 00:00:00", &file], 2, "zone"),
+    ] {
+        assert_fails(&quorate(&[&["backup"], arguments].concat()), code, text);
+    }
+    assert_eq!(fs::read_dir(empty).unwrap().count(), 0);
+}

@@ -1,0 +1,100 @@
+//! `/v1/log` and `/v1/archive`: committed entries for a backup, and the place of this node's own archive.
+
+use std::io;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use quorate_core::state::Fault;
+use quorate_storage::segment::{CommittedEntry, FULL_BYTES, Segment};
+use serde::Deserialize;
+
+use super::api::{ArchiveInfo, ErrorCode};
+use super::error::HttpError;
+use super::request::Params;
+use super::state::AdminState;
+use crate::raft_group::RaftGroup;
+
+/// The part of a log that begins at some index.
+#[derive(Debug)]
+pub enum LogPart {
+    Entries(Segment),
+    /// The entry at this index is not applied yet.
+    Nothing,
+    Purged,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LogParams {
+    from: u64,
+    /// A restored cluster has other entries at the same indexes, and may have the same addresses.
+    cluster: Option<String>,
+}
+
+pub(super) async fn log(
+    State(admin): State<Arc<AdminState>>,
+    Params(LogParams { from, cluster }): Params<LogParams>,
+) -> Result<Response, HttpError> {
+    let group = admin.group()?;
+    let own = hex::encode(group.log().identity().cluster);
+    if cluster.is_some_and(|cluster| cluster != own) {
+        let message = format!("this node belongs to cluster {own}");
+        return Err(HttpError::conflict(ErrorCode::OtherCluster, message));
+    }
+    match read_log(group, from).await? {
+        LogPart::Entries(segment) => {
+            let body = admin.driver.blocking(move || segment.encode()).await;
+            Ok(([(header::CONTENT_TYPE, "application/octet-stream")], body).into_response())
+        }
+        LogPart::Nothing => Ok(StatusCode::NO_CONTENT.into_response()),
+        LogPart::Purged => {
+            let message = format!("entry {from} was purged from the log");
+            let error = HttpError::new(StatusCode::GONE, ErrorCode::LogPurged, message);
+            Err(error.hint("ask another node, or continue with a snapshot"))
+        }
+    }
+}
+
+/// Reads entries that the node has applied, and that are therefore committed.
+///
+/// # Errors
+/// If the log cannot be read.
+pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
+    let failed = |error: io::Error| Fault::new(error.to_string());
+    let (log, apply_status) = (group.log(), group.apply_status());
+    let last = *apply_status.applied().borrow();
+    let Some(applied) = group.state().applied().filter(|_| from <= last) else {
+        return Ok(LogPart::Nothing);
+    };
+    // After the install of a snapshot, and until the purge, the log may have entries that never committed.
+    // If it has the applied entry, all before it are committed too (Raft's log matching).
+    let newest = log.read_piece(applied.index..applied.index + 1).await.map_err(failed)?;
+    if newest.first().is_none_or(|entry| entry.position != applied) {
+        return Ok(LogPart::Purged);
+    }
+    let (mut entries, mut bytes, mut next) = (Vec::new(), 0, from);
+    while next <= last && bytes < FULL_BYTES {
+        let piece = log.read_piece(next..last + 1).await.map_err(failed)?;
+        if piece.is_empty() {
+            break;
+        }
+        for entry in piece {
+            let skips = group.node.skips.of_entry(next, &entry.content)?;
+            bytes += entry.encoded_bytes();
+            next += 1;
+            entries.push(CommittedEntry { entry, skips });
+        }
+    }
+    if entries.is_empty() {
+        return Ok(LogPart::Purged);
+    }
+    let (cluster, hash) = (log.identity().cluster, apply_status.hash_at(next - 1));
+    Ok(LogPart::Entries(Segment { cluster, hash, entries }))
+}
+
+pub(super) async fn archive(State(admin): State<Arc<AdminState>>) -> Json<ArchiveInfo> {
+    Json(ArchiveInfo { directory: admin.archive.get().cloned() })
+}

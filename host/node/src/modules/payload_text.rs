@@ -1,0 +1,57 @@
+//! Payloads and results as text for people.
+
+use quorate_core::module::{ModuleHash, ModuleLimits, ModuleReturn};
+use quorate_core::result::{OperationResult, Response};
+use quorate_engine::{Engine, PayloadKind};
+
+/// Time for a module to convert one payload, in ticks of the query engine.
+const CONVERSION_TICKS: u64 = 5;
+
+/// Lets a loaded module convert its payloads.
+#[derive(Debug)]
+pub struct PayloadText<'a> {
+    pub engine: &'a Engine,
+    pub module: ModuleHash,
+    pub limits: &'a ModuleLimits,
+    /// Longer texts are cut.
+    pub bytes_max: usize,
+}
+
+impl PayloadText<'_> {
+    /// Returns JSON if the module can convert the payload, or else hexadecimal digits.
+    pub fn payload(&self, kind: PayloadKind, payload: &[u8]) -> String {
+        let Self { engine, module, limits, .. } = *self;
+        let converted = engine.payload_to_json(module, limits, kind, payload, CONVERSION_TICKS);
+        let json = match converted.map(|ran| ran.outcome) {
+            Ok(Ok(ModuleReturn::Success(json))) => String::from_utf8(json).ok(),
+            _ => None,
+        };
+        self.cut(json.unwrap_or_else(|| hex::encode(payload)))
+    }
+
+    pub fn result(&self, result: &OperationResult) -> String {
+        match result {
+            OperationResult::Responded { response, .. } => self.response(response),
+            other => self.cut(format!("{other:?}")),
+        }
+    }
+
+    pub fn response(&self, response: &Response) -> String {
+        match response {
+            Response::Success(payload) => self.payload(PayloadKind::Response, payload),
+            Response::ApplicationError { code, payload } => {
+                format!("error {code}: {}", self.payload(PayloadKind::ApplicationError, payload))
+            }
+            Response::Trapped(trap) => format!("trapped: {}", trap.slug()),
+            Response::Void => "void".to_owned(),
+        }
+    }
+
+    fn cut(&self, mut text: String) -> String {
+        if text.len() > self.bytes_max {
+            text.truncate(text.floor_char_boundary(self.bytes_max));
+            text.push('…');
+        }
+        text
+    }
+}
