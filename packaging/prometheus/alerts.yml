@@ -1,5 +1,6 @@
 # Alerts for Quorate clusters. docs/metrics.md has the scrape configuration.
 # Each cluster needs a job of its own, with a name that begins with "quorate".
+# The name of the job for its backup begins with "backup-quorate".
 
 groups:
   - name: quorate
@@ -116,3 +117,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Nobody has saved a snapshot for 26 hours.
+
+      # A process that is down reports no age. An idle cluster writes an entry each minute.
+      - alert: QuorateBackupBehind
+        expr: quorate_backup_age_seconds > 300 or up{job=~"backup-quorate.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The archive lacks recent commands. `journalctl -u quorate-backup` has the reason.
+
+      - alert: QuorateBackupGap
+        expr: quorate_backup_gaps > quorate_backup_gaps offset 1h
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The nodes purged entries before the backup had them. Raise `log-keep`.

@@ -196,3 +196,37 @@ tests:
         eval_time: 27h30m
         exp_samples:
           - {labels: '{alertname="QuorateNoBackup", job="quorate"}', value: 1}
+
+  - name: one continuous backup falls behind, one stops, and one has nothing to restore
+    interval: 1m
+    input_series:
+      - {series: 'up{job="backup-quorate", instance="a"}', values: 1x15}
+      - {series: 'quorate_backup_age_seconds{job="backup-quorate", instance="a"}', values: 60x4 120+60x10}
+      - {series: 'up{job="backup-quorate", instance="b"}', values: 1 1 0 1 1 1 0x9}
+      - {series: 'quorate_backup_age_seconds{job="backup-quorate", instance="c"}', values: _x6 Inf Inf Inf Inf Inf}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="QuorateBackupBehind", job="backup-quorate", instance="a"}', value: 1}
+          - {labels: '{alertname="QuorateBackupBehind", job="backup-quorate", instance="b"}', value: 1}
+          - {labels: '{alertname="QuorateBackupBehind", job="backup-quorate", instance="c"}', value: 1}
+
+  - name: a new gap in the archive is reported for an hour
+    interval: 1m
+    input_series:
+      - {series: 'quorate_backup_gaps{job="backup-quorate", instance="a"}', values: 1x70 2x80}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 65m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 75m
+        exp_samples:
+          - {labels: '{alertname="QuorateBackupGap", job="backup-quorate", instance="a"}', value: 1}
+      - expr: *firing
+        eval_time: 140m
+        exp_samples: []

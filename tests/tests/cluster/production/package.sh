@@ -5,13 +5,13 @@ rm -f /usr/sbin/policy-rc.d
 dpkg -i quorate_0.1.0_amd64.deb
 quorate version
 man quorate-cluster-status | grep 'quorate cluster status -o json'
-systemd-analyze verify quorate.service
+systemd-analyze verify quorate.service quorate-backup.service
 grep -q usr/bin/quorate /var/lib/dpkg/info/quorate.md5sums
 [ -z "$(dpkg --verify quorate)" ]
 
 # The package has each page that the CLI, the unit or the configuration names.
 doc=/usr/share/doc/quorate
-pages=$(grep -Eaho 'docs/[a-z/-]+\.md' /usr/bin/quorate /usr/lib/systemd/system/quorate.service /etc/quorate/quorate.toml)
+pages=$(grep -Eaho 'docs/[a-z/-]+\.md' /usr/bin/quorate /usr/lib/systemd/system/quorate*.service /etc/quorate/quorate.toml)
 (cd $doc && ls -L README.md ARCHITECTURE.md packaging/prometheus/alerts.yml $pages > /dev/null)
 
 # The notices cover linked crates and their C code, but no crate that only tests use.
