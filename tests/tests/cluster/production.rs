@@ -1,5 +1,7 @@
 //! Installs the Debian package, and runs the commands of docs/production.md and docs/security.md.
 
+mod backup;
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -98,8 +100,8 @@ impl Site {
     fn run(&self, mut command: Command) {
         let output = command.output().unwrap();
         if !output.status.success() {
-            let log = "for n in 1 2 3 4; do
-                echo \"--- log of server $n\"; eval \"\\$SERVER_$n tail -n 40 /var/log/quorate.log\"
+            let log = "for server in ${!SERVER_*}; do
+                echo \"--- logs of $server\"; ${!server} sh -c 'tail -n 40 /var/log/quorate*.log'
             done 2>&1 || true";
             let log = self.servers.bash_outside(log).output().unwrap();
             let [stdout, stderr, log] = [output.stdout, output.stderr, log.stdout]
@@ -149,7 +151,7 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
             let client = connect(&site.servers, &site.folder.path().join("orders/admin"));
             write_until(&client, &stop, &Mutex::default());
         });
-        run_section("production.md", "Back up");
+        run_section("production.md", "Save a single snapshot");
         site.run(site.servers.bash(3, "ip link set eth0 down"));
         run_section("production.md", "Replace a node");
         run_section("production.md", "Upgrade Quorate");

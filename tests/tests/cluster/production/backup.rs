@@ -1,0 +1,191 @@
+//! A cluster is backed up to a real S3 server, destroyed, and restored to the moment before a mistake.
+//!
+//! The S3 server is SeaweedFS. It runs on the server of the backup, and listens only on loopback.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{TryRecvError, channel};
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+use anyhow::Result;
+use quorate_tests::{DEADLINE, kv, skipped};
+use quorate_toolchain::{cache_dir, process};
+use serde_json::Value;
+
+use super::{Site, commands};
+use crate::network::connect;
+
+const BACKUP_SERVER: usize = 5;
+const KV: &[u8] = include_bytes!("../../../../modules/prebuilt/kv.wasm");
+/// An empty custom section with the name `x`. It gives a module another hash.
+const CUSTOM_SECTION: &[u8] = b"\0\x02\x01x";
+
+const START_S3: &str = r#"
+chmod +x weed; mkdir s3
+echo '{"identities":[{"name":"backup","actions":["Admin"],
+    "credentials":[{"accessKey":"backup","secretKey":"secret"}]}]}' > s3.json
+./weed server -dir=s3 -ip=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=100 \
+    -volume.max=30 -volume.minFreeSpace=100MiB -s3 -s3.config=s3.json > /var/log/quorate-s3.log 2>&1 &
+timeout 90 bash -c 'until : > /dev/tcp/127.0.0.1/8333; do sleep 0.2; done' 2> /dev/null
+echo 's3.bucket.create -name backups' | timeout 90 ./weed shell -master=127.0.0.1:9333
+"#;
+
+const WAIT_FOR_SNAPSHOT: &str = "
+set -a; . /etc/quorate-backup/backup.env
+timeout 90 bash -c 'until quorate backup list -o json | grep last-index; do sleep 1; done'
+";
+
+const KILL_LEADER: &str = r#"
+leader=$(quorate cluster status -o json | jq -r .leader)
+ssh "root@10.0.0.$leader" 'kill -9 $(cat /run/quorate.pid)'
+quorate call set key=killed value="node $leader" --timeout 90s
+ssh "root@10.0.0.$leader" systemctl enable --now quorate
+quorate cluster status
+"#;
+
+const DESTROY_NODES: &str = r#"
+for n in 1 2 3; do
+    ssh root@10.0.0.$n 'kill -9 $(cat /run/quorate.pid); rm -r /var/lib/quorate/* /etc/quorate/*'
+done
+"#;
+
+/// The steps of "Restore a snapshot" in docs/recovery.md.
+const RESTORE: &str = r#"
+ssh root@10.0.0.5 cat before.snapshot > before.snapshot
+quorate identity new orders-2 --node 10.0.0.1
+scp orders-2/node-1/* root@10.0.0.1:/etc/quorate/
+ssh root@10.0.0.1 "chown -R quorate: /etc/quorate &&
+    sed -i 's/^\[cluster\]$/&\nform = false/' /etc/quorate/quorate.toml &&
+    runuser -u quorate -- quorate snapshot restore - --yes --config /etc/quorate/quorate.toml &&
+    systemctl enable --now quorate" < before.snapshot
+export QUORATE_IDENTITY=orders-2/admin QUORATE_ENDPOINTS=tcp://10.0.0.1:7400
+quorate cluster status
+quorate query get key=contract --timeout 90s | grep signed
+quorate call set key=restored value=yes
+quorate data export values > restored.jsonl
+"#;
+
+/// Finds `weed` on the `PATH`, or installs it from conda-forge in the user's cache directory.
+fn seaweedfs() -> Result<PathBuf> {
+    let directory = cache_dir()?.with_file_name("quorate-tests").join("seaweedfs-4");
+    let installed = directory.join("bin/weed");
+    let path = env::var_os("PATH").unwrap_or_default();
+    let mut places = env::split_paths(&path).map(|it| it.join("weed")).chain([installed.clone()]);
+    if let Some(found) = places.find(|weed| weed.exists()) {
+        return Ok(found);
+    }
+    let create = ["create", "--yes", "--channel", "conda-forge", "seaweedfs=4", "--prefix"];
+    process::read(Command::new("micromamba").args(create).arg(directory))?;
+    Ok(installed)
+}
+
+/// Returns the `backup.env` of the manual, for the S3 server of the test.
+fn variables() -> String {
+    let page = include_str!("../../../../docs/production.md");
+    let file = page.split("```ini\n").nth(1).unwrap().split("```").next().unwrap();
+    let file = file.replace("_ID=...", "_ID=backup").replace("_KEY=...", "_KEY=secret");
+    file + "AWS_ENDPOINT_URL=http://127.0.0.1:8333\n"
+}
+
+/// Runs `quorate backup` on the server of the backup, and returns its lines of JSON.
+fn backup(site: &Site, arguments: &str) -> Vec<Value> {
+    let script = format!(
+        "set -a; . /etc/quorate-backup/backup.env; quorate backup {arguments} -o json > output"
+    );
+    site.run(site.servers.bash(BACKUP_SERVER, &script));
+    let output = site.servers.bash(BACKUP_SERVER, "cat output").output().unwrap();
+    String::from_utf8(output.stdout).unwrap().lines().map(|line| line.parse().unwrap()).collect()
+}
+
+fn index(text: &Value) -> u64 {
+    text.as_str().unwrap().parse().unwrap()
+}
+
+#[track_caller]
+fn wait_until(why: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !condition() {
+        assert!(Instant::now() < deadline, "not in time: {why}");
+        thread::sleep(Duration::from_millis(500));
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
+    let weed = match seaweedfs() {
+        Ok(weed) => weed,
+        Err(error) => return skipped(format!("backup to S3: no SeaweedFS: {error:#}")),
+    };
+    let Some(site) = Site::create(BACKUP_SERVER) else { return };
+    let file = |name| site.folder.path().join(name);
+    fs::write(file("backup.env"), variables()).unwrap();
+    fs::write(file("kv-2.wasm"), [KV, CUSTOM_SECTION].concat()).unwrap();
+    site.operate(&format!("scp '{}' root@10.0.0.{BACKUP_SERVER}:", weed.display()));
+    site.run(site.servers.bash(BACKUP_SERVER, START_S3));
+
+    let mut exports = String::new();
+    for title in ["Start the cluster", "Back up"] {
+        site.operate(&commands("production.md", title, &mut exports));
+    }
+    let operate = |script: &str| site.operate(&format!("{exports}{script}"));
+    site.run(site.servers.bash(BACKUP_SERVER, WAIT_FOR_SNAPSHOT));
+
+    // The load sets `key-1`, `key-2` and so on, one after the other.
+    let acknowledged = AtomicU64::new(0);
+    let count = || acknowledged.load(Ordering::Relaxed);
+    let (before_mistake, after_mistake) = thread::scope(|scope| {
+        let (_running, stop) = channel::<()>();
+        let (site, acknowledged) = (&site, &acknowledged);
+        scope.spawn(move || {
+            let client = connect(&site.servers, &site.folder.path().join("orders/admin"));
+            for number in (1..).take_while(|_| stop.try_recv() == Err(TryRecvError::Empty)) {
+                client.call_bytes(kv::set(&format!("key-{number}"), "load")).unwrap();
+                acknowledged.store(number, Ordering::Relaxed);
+            }
+        });
+        operate("quorate call set key=contract value=signed --timeout 90s");
+        operate(KILL_LEADER);
+        operate("quorate module deploy kv-2.wasm --yes --timeout 5m");
+        operate(KILL_LEADER);
+        let before = count();
+        operate("quorate call delete key=contract --timeout 90s");
+        let after = count();
+        wait_until("the load goes on", || count() > after + 10);
+        (before, after)
+    });
+
+    operate("quorate data list -o json > last.json");
+    let last: Value = fs::read_to_string(file("last.json")).unwrap().parse().unwrap();
+    wait_until("the archive has all commands", || {
+        let list = backup(&site, "list").remove(0);
+        assert_eq!(list["gaps"], Value::Array(Vec::new()));
+        index(&list["spans"][0]["last-index"]) >= index(&last["index"])
+    });
+    operate(DESTROY_NODES);
+
+    let changes = backup(&site, "history values contract");
+    let [set, mistake] = &changes[..] else { panic!("{changes:?}") };
+    assert_eq!(set["value"]["value"], "signed");
+    assert_eq!((&mistake["caller"], &mistake["value"]), (&"admin".into(), &Value::Null));
+    assert!(mistake["command"].as_str().unwrap().contains("delete"), "{mistake}");
+    backup(&site, "verify");
+    let entry = index(&mistake["index"]);
+    let extracted = backup(&site, &format!("extract --before {entry} before.snapshot")).remove(0);
+    assert_eq!(index(&extracted["index"]), entry - 1);
+    assert_eq!(extracted["hash-checked"], true);
+
+    operate(RESTORE);
+    let restored = fs::read_to_string(file("restored.jsonl")).unwrap();
+    let number = |line: &str| {
+        line.parse::<Value>().unwrap()["key"].as_str()?.strip_prefix("key-")?.parse().ok()
+    };
+    let mut numbers: Vec<u64> = restored.lines().filter_map(number).collect();
+    numbers.sort_unstable();
+    let kept = numbers.len() as u64;
+    assert!(numbers.into_iter().eq(1..=kept), "a key of the load is missing");
+    // One command may have been in flight.
+    assert!(before_mistake > 0 && (before_mistake..=after_mistake + 1).contains(&kept), "{kept}");
+}
