@@ -38,7 +38,7 @@ fn keys(mut state: Arc<dyn StateView>, selection: EntrySelection) -> Vec<String>
 fn keys_of_the_sdk_are_readable() {
     let id = "0b1c2d3e-4f50-4162-8374-8596a7b8c9da";
     let id_bytes = hex::decode(id.replace('-', "")).unwrap();
-    let seven = 7_u64.to_be_bytes();
+    let (seven, time) = (7_u64.to_be_bytes(), 1_798_000_000_000_000_u64);
     let cases: [(&[&[u8]], &str); 18] = [
         (&[], ""),
         (&["größe 5\0\x01".as_bytes()], "größe 5"),
@@ -47,7 +47,7 @@ fn keys_of_the_sdk_are_readable() {
         (&[b"a,b\0\x01"], r#""a,b""#),
         (&[b"\x1b[2J\n\0\x01"], r#""\u001b[2J\n""#),
         (&[&1_u64.to_be_bytes()], "1"),
-        (&[&1_798_000_000_000_000_u64.to_be_bytes()], "1798000000000000"),
+        (&[&time.to_be_bytes()], "1798000000000000"),
         (&[&(-5 ^ i64::MIN).to_be_bytes()], "-5i64"),
         (&[&7_u32.to_be_bytes()], "7u32"),
         (&[b"ann\0\x01", &seven], "ann,7"),
@@ -55,7 +55,10 @@ fn keys_of_the_sdk_are_readable() {
         (&[&seven, &seven], "7,7"),
         (&[b"\0", &seven], "0u8,7"),
         (&[b"\x01", &id_bytes, b"news\0\x01"], &format!("1u8,{id},news")),
-        (&[b"\x04mail\0\x01\0\0\0\x02", &seven, &id_bytes], &format!("4u8,mail,2u32,7,{id}")),
+        (
+            &[b"\x04mail\0\x01\0\0\0\x02", &time.to_be_bytes(), &id_bytes],
+            &format!("4u8,mail,2u32,{time},{id}"),
+        ),
         (&[&[0xab; 32]], &format!("0x{}", "ab".repeat(32))),
         (&[b"\xde\xad\xbe"], "0xdeadbe"),
     ];
