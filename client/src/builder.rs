@@ -176,7 +176,8 @@ impl ClientBuilder {
             resume: self.resume,
         };
         Ok(Client {
-            task: task::start(config, self.transport, self.randomness, self.events_queued_max),
+            task: task::start(config, self.transport, self.randomness, self.events_queued_max)
+                .into(),
             call_timeout: self.call_timeout,
             connect_timeout: self.connect_timeout,
         })

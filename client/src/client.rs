@@ -1,13 +1,13 @@
 //! The handle that applications use.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use quorate_protocol::{
     CommitIndex, LogIndex, NodeId, RequestId, SessionId, SessionSecret,
     v2::{Consistency, Member},
 };
 use tokio::{
-    sync::{broadcast, oneshot, watch},
+    sync::{broadcast, mpsc::error::TrySendError, oneshot, watch},
     time::Instant,
 };
 
@@ -70,7 +70,7 @@ pub enum ConnectionState {
 /// [`Client::close`] ends the session at once.
 #[derive(Debug, Clone)]
 pub struct Client {
-    pub(crate) task: TaskHandle,
+    pub(crate) task: Arc<TaskHandle>,
     pub(crate) call_timeout: Duration,
     pub(crate) connect_timeout: Duration,
 }
@@ -302,11 +302,13 @@ impl Client {
     ) -> Result<T, CallError> {
         let deadline = deadline(self.call_timeout);
         let (reply, answer) = oneshot::channel();
-        let event = event(deadline, reply);
-        match tokio::time::timeout_at(deadline, self.task.calls.send(event)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(_)) => return Err(CallError::Stopped),
-            Err(_) => return Err(CallError::NotApplied { reason: NotAppliedReason::Deadline }),
+        // If the task has ended, `reply` is dropped.
+        if let Err(TrySendError::Full(event)) = self.task.calls.try_send(event(deadline, reply)) {
+            // Boxed, because this is rare, and would make the future of each call several times as large.
+            let queued = Box::pin(tokio::time::timeout_at(deadline, self.task.calls.send(event)));
+            if queued.await.is_err() {
+                return Err(CallError::NotApplied { reason: NotAppliedReason::Deadline });
+            }
         }
         // No timeout is needed: the task answers at the deadline at the latest.
         answer.await.unwrap_or(Err(CallError::Stopped))

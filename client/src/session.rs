@@ -260,6 +260,10 @@ impl Session {
         mem::take(&mut self.actions)
     }
 
+    pub(crate) fn has_actions(&self) -> bool {
+        !self.actions.is_empty()
+    }
+
     /// Reports an event to the readers of [`Client::events`](crate::Client::events).
     fn report(&self, kind: impl FnOnce() -> ClientEventKind) {
         if let Some(events) = self.events.as_ref().filter(|events| events.receiver_count() > 0) {

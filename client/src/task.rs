@@ -2,6 +2,7 @@
 
 use std::{
     future,
+    pin::pin,
     sync::{Arc, Mutex},
 };
 
@@ -24,7 +25,7 @@ const CALLS_QUEUED_MAX: usize = 1024;
 const CALLS_AT_ONCE: usize = 64;
 
 /// Channels from a [`Client`](crate::Client) to its task. The task ends when all are dropped.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(crate) struct TaskHandle {
     pub(crate) calls: mpsc::Sender<SessionEvent>,
     pub(crate) state: watch::Receiver<ConnectionState>,
@@ -94,6 +95,7 @@ impl ClientTask {
     /// Runs until the last clone of the client is dropped.
     async fn run(mut self) {
         let mut calls = Vec::with_capacity(CALLS_AT_ONCE);
+        let mut timer = pin!(tokio::time::sleep_until(Instant::now()));
         loop {
             let now = Instant::now();
             self.session.tick(now);
@@ -105,13 +107,16 @@ impl ClientTask {
             self.run_actions();
             self.send_frames(now);
             let wake_at = self.session.wake_at(now);
+            if let Some(wake_at) = wake_at.filter(|at| *at != timer.deadline()) {
+                timer.as_mut().reset(wake_at);
+            }
             // The order is fixed, so that simulations are reproducible. Incoming frames come first,
             // because answers make room for new messages.
             tokio::select! {
                 biased;
                 event = self.connection.next_event() => {
                     if let Some(event) = event {
-                        self.session.handle(Instant::now(), event);
+                        self.handle_with_next_frames(event);
                     }
                 }
                 Some(event) = self.acknowledgements.recv() => {
@@ -126,10 +131,25 @@ impl ClientTask {
                         self.session.handle(now, call);
                     }
                 }
-                () = sleep_until(wake_at) => {
+                () = &mut timer, if wake_at.is_some() => {
                     self.session.handle(Instant::now(), SessionEvent::TimerFired);
                 }
             }
+        }
+    }
+
+    /// Handles an event of the connection, and the frames that have arrived behind it.
+    fn handle_with_next_frames(&mut self, event: SessionEvent) {
+        let now = Instant::now();
+        self.session.handle(now, event);
+        let ConnectionSlot::Open { connection, .. } = &mut self.connection else { return };
+        for _ in 0..NodeConnection::FRAMES_QUEUED_MAX {
+            // An action may close the connection.
+            if self.session.has_actions() {
+                return;
+            }
+            let Ok(frame) = connection.incoming.try_recv() else { return };
+            self.session.handle(now, SessionEvent::Received(frame));
         }
     }
 
@@ -228,12 +248,5 @@ impl ConnectionSlot {
         };
         *self = Self::Empty;
         Some(event)
-    }
-}
-
-async fn sleep_until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline).await,
-        None => future::pending().await,
     }
 }

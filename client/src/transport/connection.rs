@@ -11,12 +11,16 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
     sync::mpsc,
+    task::yield_now,
     time::timeout,
 };
 
 use super::{NodeConnection, connect_tcp};
 
 const READ_BYTES: usize = 16 << 10;
+
+/// Frames are collected for one write until they have this many bytes.
+const WRITE_BYTES: usize = 32 << 10;
 
 /// Time in which the node must receive a frame. The connection ends after that.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -108,6 +112,14 @@ async fn send(
     let mut output = BytesMut::new();
     while let Some(frame) = frames.recv().await {
         encoder.encode_message(&frame, Envelope::Bare, &mut output);
+        // Other tasks may be about to send frames. Let them run, until none has added one.
+        while output.len() < WRITE_BYTES {
+            if frames.is_empty() {
+                yield_now().await;
+            }
+            let Ok(frame) = frames.try_recv() else { break };
+            encoder.encode_message(&frame, Envelope::Bare, &mut output);
+        }
         timeout(WRITE_TIMEOUT, stream.write_all(&output.split())).await??;
     }
     stream.shutdown().await

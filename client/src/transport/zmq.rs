@@ -131,8 +131,13 @@ async fn send(mut socket: DealerSendHalf, mut frames: mpsc::Receiver<Vec<u8>>) -
     let queue = Arc::new(Semaphore::new(QUEUE_SLOTS as usize));
     while let Some(bytes) = frames.recv().await {
         let slots = bytes.len().div_ceil(SLOT_BYTES).clamp(1, QUEUE_SLOTS as usize) as u32;
-        let slots = timeout(WRITE_TIMEOUT, Arc::clone(&queue).acquire_many_owned(slots)).await?;
-        let frame = QueuedFrame { bytes, _slots: slots.expect("the semaphore is never closed") };
+        let slots = match Arc::clone(&queue).try_acquire_many_owned(slots) {
+            Ok(slots) => slots,
+            Err(_) => timeout(WRITE_TIMEOUT, Arc::clone(&queue).acquire_many_owned(slots))
+                .await?
+                .expect("the semaphore is never closed"),
+        };
+        let frame = QueuedFrame { bytes, _slots: slots };
         socket.send(Bytes::from_owner(frame).into()).await.map_err(io::Error::other)?;
     }
     // Only an open socket reads, and a node may take the last frames only if its answers are read.
