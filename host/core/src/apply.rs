@@ -10,6 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use quorate_protocol::SessionId;
+use quorate_protocol::v2::KeyLifetime;
 
 use crate::codec::RecordWriter;
 use crate::context::OperationId;
@@ -166,6 +167,8 @@ struct EntryExecutor<'a> {
     migration: Option<Migration>,
     /// Set by [`Operation::RefuseGrowth`].
     refuses_growth: bool,
+    /// A period before which no response to an idempotency key is left. Saves a search for each command.
+    no_responses_before: Option<(KeyLifetime, u64)>,
     operation: CurrentOperation,
     records: SystemRecords<'a>,
     responses: ResponseCache<'a>,
@@ -261,6 +264,7 @@ impl<'a> EntryExecutor<'a> {
             active: read(state, keys::ACTIVE_MODULE)?,
             migration: read(state, keys::MIGRATION)?,
             refuses_growth: false,
+            no_responses_before: None,
             operation: CurrentOperation::new(OperationId { index, position: 0 }, None),
             records: SystemRecords::new(state),
             responses: ResponseCache::new(state, index, levels.core),

@@ -137,6 +137,9 @@ impl EntryExecutor<'_> {
         count: usize,
         ledger: &mut KeyLedger,
     ) -> Result<(), Fault> {
+        if self.no_responses_before == Some((lifetime, period)) {
+            return Ok(());
+        }
         let range = idempotency::responses_before(&self.records, lifetime, period)?;
         let mut expired = Vec::new();
         let visit = |key: Vec<u8>, cached: CachedResponse, bytes: usize| {
@@ -147,8 +150,11 @@ impl EntryExecutor<'_> {
             if expired.len() < count { Visit::More } else { Visit::Stop }
         };
         records::scan(&self.records, range, |key| Some(key.to_vec()), visit)?;
-        if let Some(last) = expired.last() {
-            self.records.put_bytes(keys::keyed_responses_begin(lifetime), key_after(last));
+        match expired.last() {
+            Some(last) => {
+                self.records.put_bytes(keys::keyed_responses_begin(lifetime), key_after(last));
+            }
+            None => self.no_responses_before = Some((lifetime, period)),
         }
         expired.into_iter().for_each(|key| self.records.delete(key));
         Ok(())
