@@ -57,7 +57,7 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        Self { tail_bytes: 16 << 20, unsynced_bytes_max: 64 << 20, cache_bytes: 8 << 20 }
+        Self { tail_bytes: 8 << 20, unsynced_bytes_max: 64 << 20, cache_bytes: 2 << 20 }
     }
 }
 

@@ -79,9 +79,9 @@ mod tests {
     #[test]
     fn small_memory_means_small_caches() {
         let cache = |memory| scale(Tuning::default(), Some(memory)).state.cache_bytes;
-        assert_eq!(cache(Size::gib(64)), 256 << 20);
-        assert_eq!(cache(Size::mib(512)), 128 << 20);
-        assert_eq!(cache(Size::mib(1)), 64 << 20);
+        assert_eq!(cache(Size::gib(64)), 32 << 20);
+        assert_eq!(cache(Size::mib(512)), 16 << 20);
+        assert_eq!(cache(Size::mib(1)), 8 << 20);
         assert_eq!(total("MemTotal:       24576 kB\nMemFree: 1 kB\n"), Some(24 << 20));
     }
 

@@ -15,7 +15,7 @@ pub struct Options {
     ///
     /// [`StateStore::wait_for_capacity`]: super::StateStore::wait_for_capacity
     pub unflushed_bytes_max: usize,
-    /// Page cache of redb, in bytes.
+    /// Page cache of redb, in bytes. The operating system caches the rest of the file.
     pub cache_bytes: usize,
     /// An unread snapshot expires after this time. Its view of the file makes the file grow.
     pub snapshot_view_age_max: Duration,
@@ -43,7 +43,7 @@ impl Default for Options {
             flush_bytes: 48 << 20,
             flush_interval: Duration::from_secs(5),
             unflushed_bytes_max: 128 << 20,
-            cache_bytes: 256 << 20,
+            cache_bytes: 32 << 20,
             snapshot_view_age_max: Duration::from_secs(60),
             spool_age_max: Duration::from_secs(3600),
             spool_free_bytes_min: 256 << 20,
