@@ -24,6 +24,8 @@ const RETRY_AFTER_MS: u32 = 50;
 /// Recent queries that are kept for dry runs, and the longest of them.
 const RECENT_MAX: usize = 64;
 const RECENT_BYTES_MAX: usize = 4096;
+/// A sample is enough, so a batch adds only its first queries to the recent ones.
+const RECENT_PER_BATCH: usize = 4;
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
@@ -59,7 +61,7 @@ impl Queries {
     /// `time_us`. Blocks.
     pub fn over(&self, view: &Arc<dyn StateView>, index: u64, time_us: u64) -> QueryBatch<'_> {
         let instance = self.begin(view, index, time_us);
-        QueryBatch { runner: self, instance }
+        QueryBatch { runner: self, instance, answered: 0 }
     }
 
     fn load(&self, view: &Arc<dyn StateView>, module: ModuleHash) -> Result<(), Fault> {
@@ -94,7 +96,9 @@ impl Queries {
             _ => Outcome::Overloaded { retry_after_ms: RETRY_AFTER_MS },
         })?;
         let view = query::visible_state(Arc::clone(view));
-        Ok(QueryInstance { view: view.map_err(|fault| self.failed(fault))?, target, queries })
+        let view = view.map_err(|fault| self.failed(fault))?;
+        let context = CallContext::new(view, Access::Reads, target.limits.module.clone());
+        Ok(QueryInstance { context, target, queries })
     }
 }
 
@@ -104,11 +108,12 @@ pub struct QueryBatch<'a> {
     runner: &'a Queries,
     /// An error is the outcome of every query.
     instance: Result<QueryInstance<'a>, Outcome>,
+    answered: usize,
 }
 
 #[derive(Debug)]
 struct QueryInstance<'a> {
-    view: Arc<dyn StateView>,
+    context: CallContext,
     target: QueryTarget,
     queries: quorate_engine::QueryRunner<'a>,
 }
@@ -122,7 +127,10 @@ impl QueryBatch<'_> {
         payload: &[u8],
     ) -> Outcome {
         let runner = self.runner;
-        runner.remember(payload);
+        if self.answered < RECENT_PER_BATCH {
+            runner.remember(payload);
+        }
+        self.answered += 1;
         match &mut self.instance {
             Ok(instance) => instance
                 .answer(session, client, payload)
@@ -139,11 +147,10 @@ impl QueryInstance<'_> {
         client: Option<String>,
         payload: &[u8],
     ) -> Result<Outcome, Fault> {
-        let limits = self.target.limits.module.clone();
-        let mut context = CallContext::new(Arc::clone(&self.view), Access::Reads, limits);
-        context.set_client(client);
+        self.context.roll_back();
+        self.context.set_client(client);
         let input = self.target.input(session, payload);
-        let ran = self.queries.call(&input, &mut context, DEADLINE_TICKS)?;
+        let ran = self.queries.call(&input, &mut self.context, DEADLINE_TICKS)?;
         Ok(match ran.outcome {
             Ok(ModuleReturn::Success(payload)) => Outcome::Success { payload },
             Ok(ModuleReturn::ApplicationError { code, payload }) => {

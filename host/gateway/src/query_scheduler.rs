@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_core::state::StateView;
 use quorate_protocol::SessionId;
+use quorate_protocol::v2::Outcome;
 use quorate_runtime::drive::Instant;
 use quorate_runtime::metrics::{RequestKind, Slug, observe};
 
@@ -24,6 +25,10 @@ const THREADS_MAX: usize = 8;
 const BATCH_QUERIES_MAX: usize = 64;
 /// After this time a thread begins no further query of its batch.
 const BATCH_TIME: Duration = Duration::from_millis(50);
+/// A thread and an instance are worth their cost for this much work, so quick queries are not spread further.
+const WORTH_TIME: Duration = Duration::from_micros(500);
+/// A batch sends its answers together, unless they have this many bytes before it ends.
+const HELD_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(super) struct PendingQuery {
@@ -36,8 +41,9 @@ pub(super) struct PendingQuery {
     pub(super) arrived_at: Instant,
 }
 
-#[derive(Default)]
 pub(super) struct QueryScheduler {
+    /// Expected time of a query. Rises at once after a slow batch, and falls slowly.
+    query_time: Duration,
     ready: QueryQueue,
     running: FuturesUnordered<BoxFuture<'static, CompletedBatch>>,
 }
@@ -47,6 +53,18 @@ pub(super) struct CompletedBatch {
     answered: Vec<(ConnectionId, usize)>,
     /// Queries for which there was no time.
     not_run: Vec<PendingQuery>,
+    /// Mean time of the answered queries.
+    query_time: Duration,
+}
+
+impl Default for QueryScheduler {
+    fn default() -> Self {
+        Self {
+            query_time: WORTH_TIME,
+            ready: QueryQueue::default(),
+            running: FuturesUnordered::new(),
+        }
+    }
 }
 
 impl QueryScheduler {
@@ -59,7 +77,7 @@ impl QueryScheduler {
     pub(super) fn start(&mut self, deps: &GatewayDeps, time_us: u64) {
         while self.ready.len > 0 && self.running.len() < THREADS_MAX {
             let free = THREADS_MAX - self.running.len();
-            let batch = self.ready.take(self.ready.len.div_ceil(free).min(BATCH_QUERIES_MAX));
+            let batch = self.ready.take(batch_size(self.ready.len, free, self.query_time));
             let (driver, deps) = (deps.driver.clone(), deps.clone());
             self.running.push(Box::pin(async move {
                 driver.blocking(move || run_batch(&deps, batch, time_us)).await
@@ -76,8 +94,14 @@ impl QueryScheduler {
     /// of each query that was answered.
     pub(super) fn completed(&mut self, batch: CompletedBatch) -> Vec<(ConnectionId, usize)> {
         self.ready.put_back(batch.not_run);
+        self.query_time = batch.query_time.max(self.query_time * 7 / 8);
         batch.answered
     }
+}
+
+fn batch_size(ready: usize, free_threads: usize, query_time: Duration) -> usize {
+    let worth = (WORTH_TIME.as_nanos() / query_time.as_nanos().max(1)) as usize;
+    ready.div_ceil(free_threads).max(worth).min(BATCH_QUERIES_MAX)
 }
 
 fn run_batch(deps: &GatewayDeps, batch: Vec<PendingQuery>, time_us: u64) -> CompletedBatch {
@@ -86,19 +110,34 @@ fn run_batch(deps: &GatewayDeps, batch: Vec<PendingQuery>, time_us: u64) -> Comp
     let view: Arc<dyn StateView> = view;
     let mut runner = deps.queries.over(&view, index, time_us);
     let mut answered = Vec::with_capacity(batch.len());
-    let end = deps.driver.now() + BATCH_TIME;
+    let kind = RequestKind { kind: Slug("query") };
+    let durations = deps.metrics.client_request_duration.get_or_create(&kind).clone();
+    // Each single answer would wake the task of its connection, and take a system call.
+    let (mut held, mut held_bytes) = (Vec::with_capacity(batch.len()), 0);
+    let respond =
+        |(id, correlation, outcome)| deps.respond_to_query(id, correlation, index, outcome);
+    let began = deps.driver.now();
+    let mut now = began;
     let mut batch = batch.into_iter();
-    while deps.driver.now() < end
+    while now < began + BATCH_TIME
         && let Some(query) = batch.next()
     {
         let outcome = runner.answer(query.session, query.client, &query.payload);
-        let elapsed = deps.driver.now().saturating_duration_since(query.arrived_at);
-        let kind = RequestKind { kind: Slug("query") };
-        observe(&deps.metrics.client_request_duration.get_or_create(&kind), elapsed);
-        deps.respond_to_query(query.connection, query.correlation, index, outcome);
+        now = deps.driver.now();
+        observe(&durations, now.saturating_duration_since(query.arrived_at));
+        if let Outcome::Success { payload } | Outcome::ApplicationError { payload, .. } = &outcome {
+            held_bytes += payload.len();
+        }
+        held.push((query.connection, query.correlation, outcome));
+        if held_bytes >= HELD_BYTES_MAX {
+            held.drain(..).for_each(respond);
+            held_bytes = 0;
+        }
         answered.push((query.connection, query.payload.len()));
     }
-    CompletedBatch { answered, not_run: batch.collect() }
+    held.into_iter().for_each(respond);
+    let query_time = (now - began) / answered.len().max(1) as u32;
+    CompletedBatch { answered, not_run: batch.collect(), query_time }
 }
 
 /// Queued queries. Connections take turns.
@@ -169,6 +208,14 @@ mod tests {
 
     fn connections(queries: &[PendingQuery]) -> Vec<u64> {
         queries.iter().map(|query| query.connection.0).collect()
+    }
+
+    #[test]
+    fn quick_queries_share_a_thread_and_slow_ones_do_not() {
+        let size = |ready, micros| batch_size(ready, 8, Duration::from_micros(micros));
+        assert!(size(40, 5) >= 40);
+        assert_eq!((size(40, 1000), size(2, 1000)), (5, 1));
+        assert_eq!(size(1000, 0), BATCH_QUERIES_MAX);
     }
 
     #[test]
