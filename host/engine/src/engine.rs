@@ -16,6 +16,7 @@ use crate::cache::{self, CodeCache, CodeKey, EngineKey};
 use crate::compiled_module::CompiledModule;
 use crate::compiler::{CompilerProcess, compile_with};
 use crate::config::{self, INSTANCES_MAX};
+use crate::conversion::IdleInstances;
 use crate::diagnostics::{DiagnosticSink, TracingDiagnostics};
 use crate::guest::Guest;
 use crate::instance::WasmInstance;
@@ -77,6 +78,7 @@ pub struct Engine {
     queries_max: u32,
     queries_running: AtomicU32,
     modules: Mutex<LoadedModules>,
+    pub(crate) idle_instances: IdleInstances,
     /// Held while compiling. Only one module at a time, to limit memory.
     compiling: Mutex<()>,
     /// The same for [`Modules::load_ahead`], so that [`Modules::load`] never waits for it.
@@ -130,6 +132,7 @@ impl Engine {
             queries_max: config.queries_max,
             queries_running: AtomicU32::new(0),
             modules: Mutex::new(LoadedModules::new(config.modules_max)),
+            idle_instances: IdleInstances::default(),
             compiling: Mutex::new(()),
             compiling_ahead: Mutex::new(()),
             cache: None,

@@ -141,6 +141,8 @@ impl WasmInstance {
             Ok(_) => self.has_failed = false,
             // No report, because the module may leave out optional exports.
             Err(Trap::NoSuchExport) => {}
+            // No report, because the conversion is repeated without a limit of fuel.
+            Err(Trap::OutOfFuel) if is_conversion(export) => {}
             Err(trap) => {
                 let guest = self.store.data();
                 let is_limited = fuel_max != UNLIMITED_FUEL;
@@ -168,8 +170,7 @@ impl WasmInstance {
     ) -> wasmtime::Result<Result<ModuleReturn, Trap>> {
         self.look_up(export)?;
         let Some(function) = &self.functions[export as usize] else {
-            let is_conversion = matches!(export, Export::PayloadFromJson | Export::PayloadToJson);
-            return Ok(if is_conversion && self.module.has_json_payloads {
+            return Ok(if is_conversion(export) && self.module.has_json_payloads {
                 Ok(convert_json(export, input))
             } else {
                 Err(Trap::NoSuchExport)
@@ -178,9 +179,10 @@ impl WasmInstance {
         let Ok(length) = u32::try_from(input.len()) else {
             return Ok(Err(Trap::AllocFailed));
         };
-        let payload_bytes_max = match export {
-            Export::PayloadFromJson | Export::PayloadToJson => PAYLOAD_JSON_BYTES_MAX,
-            _ => context.limits().response_bytes_max,
+        let payload_bytes_max = if is_conversion(export) {
+            PAYLOAD_JSON_BYTES_MAX
+        } else {
+            context.limits().response_bytes_max
         };
         let lent = LentContext::new(&mut self.store, context);
         let pointer = self.alloc.call(&mut *lent.store, length.cast_signed())?.cast_unsigned();
@@ -230,6 +232,10 @@ impl WasmInstance {
         trap.and_then(|trap| convert_trap(*trap))
             .ok_or_else(|| Fault::new(format!("call a module's {export:?}: {error:#}")))
     }
+}
+
+fn is_conversion(export: Export) -> bool {
+    matches!(export, Export::PayloadFromJson | Export::PayloadToJson)
 }
 
 /// Returns an exported function. Admission has checked that it exists, and its type.

@@ -14,6 +14,7 @@ mod cache;
 mod compiled_module;
 mod compiler;
 mod config;
+mod conversion;
 mod cost;
 mod diagnostics;
 mod engine;
@@ -31,6 +32,7 @@ pub use compiler::{CompilerProcess, compile};
 pub use config::{
     INSTANCES_MAX, LEVEL, MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX, THREAD_STACK_BYTES,
 };
+pub use conversion::Conversion;
 pub use diagnostics::{
     Diagnostic, DiagnosticOrigin, DiagnosticSink, FuelUsage, LOG_LINES_MAX, LogLevel,
     TracingDiagnostics,

@@ -45,7 +45,7 @@ pub struct QueryRunner<'a> {
     module: Arc<CompiledModule>,
     guest: Guest,
     /// Instance for the next query, if the last one left it usable.
-    instance: Option<WasmInstance>,
+    pub(crate) instance: Option<WasmInstance>,
 }
 
 impl fmt::Debug for QueryRunner<'_> {
@@ -80,7 +80,7 @@ impl<'a> QueryRunner<'a> {
     ///
     /// # Errors
     /// A [`Fault`] of this node.
-    pub fn convert(
+    pub(crate) fn convert(
         &mut self,
         export: Export,
         kind: PayloadKind,
@@ -91,7 +91,7 @@ impl<'a> QueryRunner<'a> {
         self.call_export(export, &input, &mut CallContext::default(), ticks)
     }
 
-    fn call_export(
+    pub(crate) fn call_export(
         &mut self,
         export: Export,
         input: &[u8],

@@ -1,29 +1,26 @@
 //! Converts between the JSON of clients and the payloads of the module. The module does the work.
 //!
-//! A new instance and a new thread cost far more than a usual conversion. So short payloads share one thread.
-//! The thread keeps its instance while conversions arrive.
+//! A usual conversion takes less time than handing it to a thread. So it runs in the calling task, with little fuel.
+//! Only if that is not enough does it run again on a thread.
 
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
-use quorate_core::module::{
-    CallResult, Export, ModuleHash, ModuleLimits, ModuleReturn, Modules as _, Trap,
-};
+use parking_lot::Mutex;
+use quorate_core::module::{Export, ModuleHash, ModuleLimits, ModuleReturn, Modules as _, Trap};
+use quorate_core::records::ActiveModule;
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
-use quorate_engine::{Engine, PayloadKind, QueryError, QueryRunner, THREAD_STACK_BYTES};
+use quorate_engine::{Conversion, Engine, PayloadKind, QueryError};
 use quorate_runtime::drive::Driver;
+use quorate_storage::LogPosition;
+use quorate_storage::state::AppliedView;
 use serde::de::IgnoredAny;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::Semaphore;
 
 use crate::module_queries::DEADLINE_TICKS;
 
-/// A longer input gets a thread and an instance of its own, so that it delays no other conversion.
-const SHORT_BYTES_MAX: usize = 16 << 10;
-/// The shared instance is dropped after this time without a conversion.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(1);
-/// A module may never free its memory, so an instance does only so many conversions.
-const CONVERSIONS_PER_INSTANCE: usize = 256;
+/// Conversions that run on threads at the same time. Further ones wait.
+const THREADS_MAX: usize = 4;
 
 /// Errors of converting a payload to JSON or back.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,95 +48,87 @@ pub enum ConversionError {
 pub struct Converter {
     engine: Arc<Engine>,
     driver: Driver,
-    /// Queue of the shared thread, which starts with the first conversion. `None` if it could not start.
-    /// Each request waits for its conversion, so the limits on requests bound the queue.
-    shared: Arc<OnceLock<Option<mpsc::UnboundedSender<QueuedConversion>>>>,
+    threads: Arc<Semaphore>,
+    /// The last result of [`Converter::active_module`]. Many requests arrive between two entries.
+    active: Arc<Mutex<Option<Arc<ModuleAtEntry>>>>,
 }
 
+/// The active module and its limits after a log entry.
 #[derive(Debug)]
-struct Conversion {
-    module: ModuleHash,
+pub struct ModuleAtEntry {
+    entry: Option<LogPosition>,
+    pub module: ActiveModule,
     limits: ModuleLimits,
-    export: Export,
-    kind: PayloadKind,
-    input: Vec<u8>,
 }
-
-type QueuedConversion = (Conversion, oneshot::Sender<Result<CallResult, QueryError>>);
 
 impl Converter {
     pub fn new(engine: Arc<Engine>, driver: Driver) -> Self {
-        Self { engine, driver, shared: Arc::default() }
+        let threads = Arc::new(Semaphore::new(THREADS_MAX));
+        Self { engine, driver, threads, active: Arc::default() }
+    }
+
+    pub fn active_module(&self, view: &AppliedView) -> Result<Arc<ModuleAtEntry>, ConversionError> {
+        let entry = view.applied();
+        if let Some(known) = self.active.lock().as_ref().filter(|known| known.entry == entry) {
+            return Ok(Arc::clone(known));
+        }
+        let module = query::active_module(view)?.ok_or(ConversionError::NoModule)?;
+        let active = Arc::new(ModuleAtEntry { entry, module, limits: query::limits(view)?.module });
+        *self.active.lock() = Some(Arc::clone(&active));
+        Ok(active)
     }
 
     /// Converts JSON to a payload of the active module. Also returns the hash of this module.
     pub async fn to_payload(
         &self,
-        view: &Arc<dyn StateView>,
+        view: &Arc<AppliedView>,
         kind: PayloadKind,
         json: &str,
     ) -> Result<(ModuleHash, Vec<u8>), ConversionError> {
-        let module = query::active_module(&**view)?.ok_or(ConversionError::NoModule)?.hash;
-        let payload =
-            self.convert(view, module, Export::PayloadFromJson, kind, json.into()).await?;
-        Ok((module, payload))
+        let active = self.active_module(view)?;
+        let (module, export) = (active.module.hash, Export::PayloadFromJson);
+        let conversion = Conversion::new(module, &active.limits, export, kind, json.as_bytes());
+        Ok((module, self.convert(view, module, conversion).await?))
     }
 
     /// Converts a payload to JSON. The module that was active at entry `index` does the work, or
     /// the active one if `index` is `None`.
     pub async fn to_json(
         &self,
-        view: &Arc<dyn StateView>,
+        view: &Arc<AppliedView>,
         kind: PayloadKind,
         payload: &[u8],
         index: Option<u64>,
     ) -> Result<String, ConversionError> {
-        let active = query::active_module(&**view)?;
-        let module = match (active, index) {
-            (Some(active), _) if index.is_none_or(|index| index >= active.index) => {
-                if active.manifest.codec == "json"
+        let active = self.active_module(view)?;
+        let module = match index.filter(|index| *index < active.module.index) {
+            Some(index) => module_at(&**view, index)?,
+            None => {
+                if active.module.manifest.codec == "json"
                     && let Some(json) = result_as_json(kind, payload)
                 {
                     return Ok(json.to_owned());
                 }
-                active.hash
+                active.module.hash
             }
-            (_, Some(index)) => module_at(&**view, index)?,
-            (_, None) => return Err(ConversionError::NoModule),
         };
-        let json = self.convert(view, module, Export::PayloadToJson, kind, payload.into()).await?;
-        String::from_utf8(json)
+        let conversion =
+            Conversion::new(module, &active.limits, Export::PayloadToJson, kind, payload);
+        String::from_utf8(self.convert(view, module, conversion).await?)
             .map_err(|_| ConversionError::Refused("it did not return UTF-8".to_owned()))
     }
 
     async fn convert(
         &self,
-        view: &Arc<dyn StateView>,
+        view: &Arc<AppliedView>,
         module: ModuleHash,
-        export: Export,
-        kind: PayloadKind,
-        input: Vec<u8>,
+        conversion: Conversion,
     ) -> Result<Vec<u8>, ConversionError> {
-        let limits = query::limits(&**view)?.module;
-        let is_quick = input.len() <= SHORT_BYTES_MAX && self.engine.is_loaded(module);
-        let conversion = Conversion { module, limits, export, kind, input };
-        let ran = match self.shared_queue().filter(|_| is_quick) {
-            Some(queue) => {
-                let (reply, ran) = oneshot::channel();
-                // If the thread has ended, `reply` is dropped.
-                let _ = queue.send((conversion, reply));
-                ran.await.map_err(|_| Fault::new("the thread for conversions has ended"))?
-            }
-            None => {
-                let (engine, view) = (Arc::clone(&self.engine), Arc::clone(view));
-                self.driver.blocking(move || conversion.run_alone(&engine, &*view)).await
-            }
+        let outcome = match self.engine.convert_briefly(&conversion, DEADLINE_TICKS) {
+            Some(returned) => Ok(returned),
+            None => Box::pin(self.convert_on_thread(view, module, conversion)).await?,
         };
-        let ran = ran.map_err(|error| match error {
-            QueryError::Fault(fault) => ConversionError::Fault(fault),
-            _ => ConversionError::Busy,
-        })?;
-        match ran.outcome {
+        match outcome {
             Ok(ModuleReturn::Success(converted)) => Ok(converted),
             Ok(ModuleReturn::ApplicationError { payload, .. }) => {
                 Err(ConversionError::Refused(String::from_utf8_lossy(&payload).into_owned()))
@@ -152,13 +141,27 @@ impl Converter {
         }
     }
 
-    fn shared_queue(&self) -> Option<&mpsc::UnboundedSender<QueuedConversion>> {
-        let start = || {
-            let (sender, queue) = mpsc::unbounded_channel();
-            let serve = serve(Arc::clone(&self.engine), queue);
-            self.driver.thread("convert", THREAD_STACK_BYTES, serve).ok().map(|_| sender)
+    /// Takes seconds if the module must be compiled.
+    async fn convert_on_thread(
+        &self,
+        view: &Arc<AppliedView>,
+        module: ModuleHash,
+        conversion: Conversion,
+    ) -> Result<Result<ModuleReturn, Trap>, ConversionError> {
+        let thread = Arc::clone(&self.threads).acquire_owned().await;
+        let (engine, view) = (Arc::clone(&self.engine), Arc::clone(view));
+        let run = move || {
+            let _thread = thread;
+            if !engine.is_loaded(module) {
+                query::load_module(&*view, &*engine, module)?;
+            }
+            engine.convert(&conversion, DEADLINE_TICKS)
         };
-        self.shared.get_or_init(start).as_ref()
+        match self.driver.blocking(run).await {
+            Ok(ran) => Ok(ran.outcome),
+            Err(QueryError::Fault(fault)) => Err(fault.into()),
+            Err(_) => Err(ConversionError::Busy),
+        }
     }
 }
 
@@ -178,48 +181,5 @@ fn module_at(view: &dyn StateView, index: u64) -> Result<ModuleHash, ConversionE
     match stored_modules::module(view, module)? {
         Some(record) if record.present == record.total => Ok(module),
         _ => Err(forgotten),
-    }
-}
-
-/// Runs queued conversions until the last [`Converter`] is dropped.
-async fn serve(engine: Arc<Engine>, mut queue: mpsc::UnboundedReceiver<QueuedConversion>) {
-    let mut next = None;
-    loop {
-        let Some((first, reply)) = (if next.is_some() { next.take() } else { queue.recv().await })
-        else {
-            return;
-        };
-        let mut runner = match engine.query_runner(first.module, &first.limits) {
-            Ok(runner) => runner,
-            Err(error) => {
-                // The client may have gone away, here and below.
-                let _ = reply.send(Err(error));
-                continue;
-            }
-        };
-        let _ = reply.send(first.run(&mut runner));
-        for _ in 1..CONVERSIONS_PER_INSTANCE {
-            let received = tokio::time::timeout(IDLE_TIME_MAX, queue.recv()).await;
-            let Ok(Some((conversion, reply))) = received else { break };
-            if (conversion.module, &conversion.limits) != (first.module, &first.limits) {
-                next = Some((conversion, reply));
-                break;
-            }
-            let _ = reply.send(conversion.run(&mut runner));
-        }
-    }
-}
-
-impl Conversion {
-    fn run(&self, runner: &mut QueryRunner<'_>) -> Result<CallResult, QueryError> {
-        Ok(runner.convert(self.export, self.kind, &self.input, DEADLINE_TICKS)?)
-    }
-
-    /// Blocks, for seconds if the module must be compiled.
-    fn run_alone(&self, engine: &Engine, view: &dyn StateView) -> Result<CallResult, QueryError> {
-        if !engine.is_loaded(self.module) {
-            query::load_module(view, engine, self.module)?;
-        }
-        self.run(&mut engine.query_runner(self.module, &self.limits)?)
     }
 }

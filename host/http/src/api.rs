@@ -1,46 +1,35 @@
-//! The paths of the API, and the checks that all requests pass.
+//! The settings and the state of the API, which all requests share.
 
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::http::{HeaderMap, Method, StatusCode, header};
-use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
-use axum::{Router, middleware};
-use futures::StreamExt as _;
+use axum::http::StatusCode;
 use quorate_gateway::client_socket::Caller;
 use quorate_raft::network::tls::Tls;
 use quorate_runtime::drive::Driver;
-use quorate_runtime::metrics::{HttpOutcome, HttpRoute, Metrics, Reason, Slug, observe};
+use quorate_runtime::metrics::{Metrics, Reason, Slug};
 use quorate_zmtp::RateLimit;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 
+use crate::calls;
 use crate::cluster::Cluster;
 use crate::leader_client::LeaderClient;
 use crate::limits::{ApiLimits, Counted};
-use crate::problem::{Applied, EarlierSender, Problem};
-use crate::server::{
-    ByteStream, ConnectionServer, Handshake, HttpServer, REQUEST_TIME_MAX, ServerOptions, Surplus,
-};
+use crate::problem::Problem;
+use crate::server::{ByteStream, ConnectionServer, Handshake, HttpServer, ServerOptions};
 use crate::streams::Streams;
-use crate::{calls, cors, schema, streams};
 
-/// Replaces the rest of a request's time when the node stops. The server waits a little longer.
-const STOP_TIME_MAX: Duration = Duration::from_millis(2500);
 /// A connection ends if the client takes no data for this long. Otherwise this node would keep the session
 /// of a dead reader alive for a quarter of an hour.
 #[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(15);
-/// JSON takes more bytes than the payload, which has at most 1 MiB.
-const BODY_BYTES_MAX: usize = 4 << 20;
 /// Limit of the bodies of all running requests.
 const BODY_BYTES_TOTAL: usize = 128 << 20;
+/// Stale queries that run at the same time, each on a thread. Further ones wait.
+const STALE_QUERIES_MAX: usize = 8;
 
 /// Returns the client with a token. `None` stands for a request without a token. The error says why the
 /// request is refused.
@@ -72,13 +61,13 @@ impl std::fmt::Debug for ApiOptions {
 /// The API of a node. It exists before the node has started.
 #[derive(Debug)]
 pub struct Api {
-    options: ApiOptions,
-    driver: Driver,
+    pub(crate) options: ApiOptions,
+    pub(crate) driver: Driver,
     log_limit: RateLimit,
     /// Time in which the leader must answer a command or query.
     pub(crate) answer_time: Duration,
     /// Bytes that the bodies of further requests may have.
-    body_bytes: Semaphore,
+    pub(crate) body_bytes: Semaphore,
     started: OnceLock<StartedApi>,
 }
 
@@ -87,6 +76,7 @@ pub(crate) struct StartedApi {
     pub(crate) cluster: Cluster,
     pub(crate) leader: LeaderClient,
     pub(crate) streams: Streams,
+    pub(crate) stale_queries: Arc<Semaphore>,
 }
 
 impl Api {
@@ -101,8 +91,9 @@ impl Api {
     pub fn set_started(&self, cluster: Cluster) {
         let leader = LeaderClient::new(cluster.clone());
         let streams = Streams::new(&cluster, self.options.limits);
+        let stale_queries = Arc::new(Semaphore::new(STALE_QUERIES_MAX));
         // A node starts once.
-        let _ = self.started.set(StartedApi { cluster, leader, streams });
+        let _ = self.started.set(StartedApi { cluster, leader, streams, stale_queries });
     }
 
     /// Returns true if a client still has the rights that it had.
@@ -156,7 +147,7 @@ impl Api {
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, slug, title, detail)
     }
 
-    fn note_limit(&self, reason: &'static str, detail: &str) {
+    pub(crate) fn note_limit(&self, reason: &'static str, detail: &str) {
         self.metrics().http_requests_refused.get_or_create(&Reason { reason: Slug(reason) }).inc();
         if let Some(dropped) = self.log_limit.admit(self.driver.now()) {
             tracing::warn!(reason, dropped, "refused an HTTP request: {detail}");
@@ -180,14 +171,14 @@ pub async fn serve(options: ApiOptions, driver: Driver) -> io::Result<(HttpServe
     let handshake =
         ApiHandshake { tls: options.tls.clone(), metrics: Arc::clone(&options.metrics) };
     let api = Arc::new(Api::new(options, driver.clone()));
-    let router = router(Arc::clone(&api));
-    let server = HttpServer::start(address, router, server_options(limits), handshake, driver);
+    let options = server_options(limits);
+    let server = HttpServer::start(address, Arc::clone(&api), options, handshake, driver);
     Ok((server.await?, api))
 }
 
 /// The API of a simulated node, whose connections are in memory. Cheap to clone.
 #[derive(Clone)]
-pub struct SimulatedApi(ConnectionServer<ApiHandshake>, Arc<Metrics>);
+pub struct SimulatedApi(ConnectionServer<ApiHandshake, Arc<Api>>, Arc<Metrics>);
 
 impl SimulatedApi {
     /// A request gives up after `answer_time`, so that short faults can reach this limit.
@@ -197,8 +188,7 @@ impl SimulatedApi {
         api.set_started(cluster);
         let handshake = ApiHandshake { tls: None, metrics: Arc::clone(&metrics) };
         let (options, stopping) = (server_options(api.limits()), api.stopping());
-        let router = router(Arc::new(api));
-        Self(ConnectionServer::new(router, options, handshake, driver, stopping), metrics)
+        Self(ConnectionServer::new(Arc::new(api), options, handshake, driver, stopping), metrics)
     }
 
     /// Serves a connection until it ends.
@@ -223,38 +213,7 @@ fn server_options(limits: ApiLimits) -> ServerOptions {
         connections_per_address: usize::MAX,
         answers_half_closed: true,
         connection_time_max: None,
-        slow_paths: &[],
-        timeout: None,
     }
-}
-
-fn router(api: Arc<Api>) -> Router {
-    Router::new()
-        .route("/v1/call", post(calls::call))
-        .route("/v1/call/{name}", post(calls::call))
-        .route("/v1/query", post(calls::query))
-        .route("/v1/query/{name}", post(calls::query))
-        .route("/v1/stream", post(streams::open))
-        .route("/v1/stream/{name}", post(streams::open))
-        .route("/v1/ack", post(streams::acknowledge))
-        .route("/v1/close", post(streams::close))
-        .route("/v1/schema", get(schema::schema))
-        .route("/openapi.json", get(schema::openapi))
-        .fallback(async || {
-            let paths = "the paths are /v1/call, /v1/query, /v1/stream, /v1/ack, /v1/close, /v1/schema \
-                         and /openapi.json";
-            Problem::new(StatusCode::NOT_FOUND, "not-found", "no such path", paths)
-        })
-        .method_not_allowed_fallback(async || {
-            let title = "the path does not accept this method";
-            let status = StatusCode::METHOD_NOT_ALLOWED;
-            let detail = "use POST, or GET for /v1/schema and /openapi.json";
-            Problem::new(status, "method-not-allowed", title, detail)
-        })
-        // `limit_bodies` has checked the length.
-        .layer(DefaultBodyLimit::disable())
-        .layer(middleware::from_fn_with_state(Arc::clone(&api), handle))
-        .with_state(api)
 }
 
 /// Encrypts connections, if there is a certificate. Clients need none.
@@ -284,58 +243,12 @@ impl Handshake for ApiHandshake {
     }
 }
 
-/// Returns the part of the path after `/v1/`, if it names a route that has metrics of its own.
-fn route(request: &Request) -> &'static str {
-    let name = request.uri().path().strip_prefix("/v1/").and_then(|path| path.split('/').next());
-    let routes = ["call", "query", "stream", "ack", "close"];
-    routes.into_iter().find(|route| Some(*route) == name).unwrap_or("other")
-}
-
-/// Checks, limits and measures each request. These steps share one layer, because each layer of a router
-/// costs allocations for every request.
-async fn handle(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
-    let (route, began) = (route(&request), api.driver.now());
-    let may_be_repeat = route == "call" && request.headers().contains_key(calls::KEY_HEADER);
-    let mut response = check_sender(&api, request, next).await;
-    if may_be_repeat {
-        consider_earlier_attempts(&mut response);
-    }
-    let route = Slug(route);
-    let (metrics, status) = (api.metrics(), response.status().as_u16());
-    metrics.http_requests.get_or_create(&HttpOutcome { route, status }).inc();
-    let elapsed = api.driver.now().saturating_duration_since(began);
-    observe(&metrics.http_request_duration.get_or_create(&HttpRoute { route }), elapsed);
-    response
-}
-
-/// Corrects `applied` in every problem of a command whose client has sent an idempotency key. The request
-/// may be a repeat.
-fn consider_earlier_attempts(response: &mut Response) {
-    if let Some(problem) = response.extensions_mut().remove::<Problem>() {
-        let problem = problem.after_earlier_attempts(EarlierSender::Client);
-        *response.body_mut() = problem.into_response().into_body();
-        response.headers_mut().remove(header::CONTENT_LENGTH);
-    }
-}
-
-async fn limit_time(api: &Api, request: Request, next: Next) -> Response {
-    tokio::select! {
-        biased;
-        response = limit_bodies(api, request, next) => response,
-        () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => {
-            let (status, title) = (StatusCode::GATEWAY_TIMEOUT, "the request took too long");
-            let detail = "if it was a command, it may have been applied";
-            Problem::new(status, "timeout", title, detail).applied(Applied::Unknown).into_response()
-        }
-    }
-}
-
 /// The client that has sent a request.
 #[derive(Clone)]
 pub(crate) struct ApiClient {
     /// `None` if it has no name.
-    caller: Option<Caller>,
-    token: Option<String>,
+    pub(crate) caller: Option<Caller>,
+    pub(crate) token: Option<String>,
 }
 
 impl ApiClient {
@@ -372,97 +285,12 @@ impl ApiClient {
     }
 }
 
-/// Passes a request on with its client. An error says why the token is refused.
-async fn pass_on(
-    api: &Api,
-    client: Result<ApiClient, &'static str>,
-    mut request: Request,
-    next: Next,
-) -> Response {
-    match client {
-        Ok(client) => {
-            request.extensions_mut().insert(client);
-            limit_time(api, request, next).await
-        }
-        Err(reason) => {
-            let (status, title) = (StatusCode::UNAUTHORIZED, "the token is missing or wrong");
-            let problem = Problem::new(status, "unauthorized", title, reason);
-            ([(header::WWW_AUTHENTICATE, "Bearer")], problem).into_response()
-        }
-    }
-}
-
-/// Receives the body of a request. Refuses the request if the bodies of all requests need too much
-/// memory, or if its connection is one too many.
-async fn limit_bodies(api: &Api, request: Request, next: Next) -> Response {
-    let (parts, body) = request.into_parts();
-    let mut frames = body.into_data_stream();
-    let mut body = Vec::new();
-    let mut reserved = Vec::new();
-    while let Some(frame) = frames.next().await {
-        let frame = match frame {
-            Ok(frame) => frame,
-            Err(error) => return Problem::invalid(error).into_response(),
-        };
-        if body.len() + frame.len() > BODY_BYTES_MAX {
-            let detail = format!("at most {BODY_BYTES_MAX} bytes are allowed");
-            return calls::too_large(detail).into_response();
-        }
-        match api.body_bytes.try_acquire_many(frame.len() as u32) {
-            Ok(bytes) => reserved.push(bytes),
-            Err(_) => {
-                let detail = "other requests need the memory";
-                api.note_limit("too-many-bytes", detail);
-                return calls::unavailable(detail).into_response();
-            }
-        }
-        body.extend_from_slice(&frame);
-    }
-    // Only now, because closing a connection with unread bytes can destroy the response.
-    if parts.extensions.get::<Surplus>().is_some() {
-        let ApiLimits { streams, calls, .. } = api.limits();
-        let detail = format!("this node has {} connections already", streams + calls);
-        let title = "the node has too many connections";
-        return api.refuse_at_limit("too-many-connections", title, &detail).into_response();
-    }
-    next.run(Request::from_parts(parts, Body::from(body))).await
-}
-
-/// Returns the bearer token of a request.
-fn token(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
-}
-
-/// Refuses clients with a wrong token, and web pages except those that the operator has allowed.
-async fn check_sender(api: &Api, request: Request, next: Next) -> Response {
-    let ApiOptions { own_name, origins, clients, .. } = &api.options;
-    let headers = request.headers();
-    let token = token(headers).map(str::to_owned);
-    let caller = clients(token.as_deref());
-    // Without keys, a node accepts every token.
-    let has_own_token = token.is_some() && caller != Ok(None);
-    if let Err(problem) = cors::check_page(headers, has_own_token, own_name, origins) {
-        return problem.into_response();
-    }
-    let client = caller.map(|caller| ApiClient { caller, token });
-    let origin = headers.get(header::ORIGIN).cloned();
-    let mut response = if origin.is_some() && request.method() == Method::OPTIONS {
-        cors::preflight()
-    } else {
-        pass_on(api, client, request, next).await
-    };
-    if let Some(origin) = origin {
-        cors::allow(origin, &mut response);
-    }
-    response
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
+    use crate::routes::BODY_BYTES_MAX;
 
     const PAGE: &str = "https://shop.example";
 
@@ -515,6 +343,15 @@ mod tests {
             assert!(response.ends_with(end), "{path} {headers}: {response}");
             assert!(response.contains("application/problem+json"), "{response}");
         }
+    }
+
+    #[tokio::test]
+    async fn wrong_path_or_method_is_named() {
+        let (server, _api, _stop) = start(ApiLimits::new(1)).await;
+        let response = post(&server, "/v1/call/add/", "").await;
+        assert!(response.starts_with("HTTP/1.1 404") && response.contains("no such path"));
+        let response = post(&server, "/v1/schema", "").await;
+        assert!(response.starts_with("HTTP/1.1 405") && response.contains("allow: GET,HEAD"));
     }
 
     #[tokio::test]

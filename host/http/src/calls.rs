@@ -3,12 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Extension;
-use axum::body::Bytes;
-use axum::extract::{FromRequestParts, Path, RawQuery, State};
-use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse as _, Response};
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use axum::response::Response;
 use quorate_core::module::{ModuleHash, Trap};
 use quorate_core::records::half_hash;
 use quorate_core::state::StateView;
@@ -19,9 +16,10 @@ use quorate_runtime::drive::Driver;
 
 use crate::api::{Api, ApiClient, StartedApi};
 use crate::cluster::Cluster;
-use crate::leader_client::{Attempts, LeaderAnswer, Message, RequestError};
+use crate::leader_client::{Attempts, LeaderAnswer, RequestError};
 use crate::payloads::{EncodeError, RequestJson};
 use crate::problem::{Applied, EarlierSender, Problem};
+use crate::routes::ApiRequest;
 
 /// Time in which the leader must answer.
 pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
@@ -32,45 +30,27 @@ const KEY_BYTES_MAX: usize = 255;
 /// Beginning of the keys that a node makes for commands without one.
 const MADE_KEY_PREFIX: &str = "quorate-";
 pub(crate) const SESSION_HEADER: &str = "quorate-session";
-
-/// The name of a command or query in the path, if it has one.
-pub(crate) struct NameInPath(pub(crate) Option<String>);
-
-impl<S: Send + Sync> FromRequestParts<S> for NameInPath {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
-        let path = Option::<Path<String>>::from_request_parts(parts, state).await;
-        let path = path.map_err(|_| Problem::invalid("the name in the path is not UTF-8"))?;
-        Ok(Self(path.map(|Path(name)| name)))
-    }
-}
+const INDEX_HEADER: HeaderName = HeaderName::from_static("quorate-index");
+const MODULE_HEADER: HeaderName = HeaderName::from_static("quorate-module");
 
 /// Runs a command.
-pub(crate) async fn call(
-    State(api): State<Arc<Api>>,
-    Extension(client): Extension<ApiClient>,
-    NameInPath(name): NameInPath,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, Problem> {
+pub(crate) async fn call(api: &Api, request: &ApiRequest<'_>) -> Result<Response, Problem> {
+    let ApiRequest { client, name, headers, body, .. } = *request;
     client.require(|caller| caller.may_command)?;
     let StartedApi { cluster, leader, .. } = api.started()?;
-    let request = RequestJson::read(PayloadKind::Command, name, &body)?;
-    let key = IdempotencyKey::read(&headers, &cluster.driver)?;
-    let session = read_session(&headers)?;
+    let request = RequestJson::read(PayloadKind::Command, name, body)?;
+    let key = IdempotencyKey::read(headers, &cluster.driver)?;
+    let session = read_session(headers)?;
     let fingerprint = half_hash(request.json.as_bytes());
     let (lifetime, key_hash) = (key.lifetime, key.hash);
-    let make_message = move |module: ModuleHash, payload| -> Message {
-        Box::new(move |correlation| ClientMessage::KeyedCommand {
-            correlation,
-            key: key_hash,
-            lifetime,
-            fingerprint,
-            module: module.0,
-            session,
-            payload,
-        })
+    let make_message = |correlation, module: ModuleHash, payload| ClientMessage::KeyedCommand {
+        correlation,
+        key: key_hash,
+        lifetime,
+        fingerprint,
+        module: module.0,
+        session,
+        payload,
     };
     let expired = api.after(api.answer_time, STOP_TIME_MAX);
     let Attempts { result, is_one_lost } =
@@ -112,17 +92,12 @@ pub(crate) async fn call(
 }
 
 /// Runs a query. With `?stale` this node answers, from the data that it has.
-pub(crate) async fn query(
-    State(api): State<Arc<Api>>,
-    Extension(client): Extension<ApiClient>,
-    NameInPath(name): NameInPath,
-    RawQuery(params): RawQuery,
-    body: Bytes,
-) -> Result<Response, Problem> {
+pub(crate) async fn query(api: &Api, request: &ApiRequest<'_>) -> Result<Response, Problem> {
+    let ApiRequest { client, name, params, body, .. } = *request;
     client.require(|caller| caller.may_query)?;
     let StartedApi { cluster, leader, .. } = api.started()?;
-    let request = RequestJson::read(PayloadKind::Query, name, &body)?;
-    let is_stale = match params.as_deref() {
+    let request = RequestJson::read(PayloadKind::Query, name, body)?;
+    let is_stale = match params {
         None | Some("" | "stale=false") => false,
         Some("stale" | "stale=true") => true,
         Some(other) => {
@@ -131,15 +106,14 @@ pub(crate) async fn query(
     };
     let result = if is_stale {
         match cluster.encode(&request).await {
-            Ok((_, payload)) => Ok(stale_answer(cluster, &client, payload).await),
+            Ok((_, payload)) => Ok(Box::pin(stale_answer(api.started()?, client, payload)).await),
             Err(EncodeError::Refused(problem)) => Err(RequestError::Refused(problem)),
             Err(EncodeError::NotNow(reason)) => Err(RequestError::NoAnswer(reason)),
         }
     } else {
-        let make_message = |_, payload| -> Message {
-            let consistency = Consistency::Linearizable;
-            Box::new(move |correlation| ClientMessage::Query { correlation, consistency, payload })
-        };
+        let consistency = Consistency::Linearizable;
+        let make_message =
+            |correlation, _, payload| ClientMessage::Query { correlation, consistency, payload };
         let expired = api.after(api.answer_time, STOP_TIME_MAX);
         leader.request(client.name(), expired, &request, make_message).await.result
     };
@@ -156,12 +130,17 @@ pub(crate) async fn query(
     Ok(answer(cluster, index, json))
 }
 
-async fn stale_answer(cluster: &Cluster, client: &ApiClient, payload: Vec<u8>) -> LeaderAnswer {
+async fn stale_answer(api: &StartedApi, client: &ApiClient, payload: Vec<u8>) -> LeaderAnswer {
+    let cluster = &api.cluster;
+    let thread = Arc::clone(&api.stale_queries).acquire_owned().await;
     let view = cluster.state.view();
     let index = view.applied_index();
     let view: Arc<dyn StateView> = view;
     let (queries, client) = (cluster.queries.clone(), client.name().map(str::to_owned));
-    let run = move || queries.over(&view, index, 0).answer(None, client, &payload);
+    let run = move || {
+        let _thread = thread;
+        queries.over(&view, index, 0).answer(None, client, &payload)
+    };
     LeaderAnswer { index, outcome: cluster.driver.blocking(run).await }
 }
 
@@ -181,7 +160,7 @@ pub(crate) async fn success(cluster: &Cluster, outcome: Outcome) -> Result<Vec<u
         Outcome::Success { payload } => return Ok(payload),
         Outcome::ApplicationError { code, payload } => {
             let text = String::from_utf8_lossy(&payload).into_owned();
-            let json = cluster.decode(PayloadKind::ApplicationError, payload, None).await;
+            let json = Box::pin(cluster.decode(PayloadKind::ApplicationError, payload, None)).await;
             // The errors of Rust modules are texts.
             let detail = json.ok().map(|json| serde_json::from_str(&json).unwrap_or(json));
             let title = "the module refused this";
@@ -241,12 +220,13 @@ pub(crate) fn session_ended(detail: &str) -> Problem {
 /// Returns the module's JSON as the response.
 fn answer(cluster: &Cluster, index: u64, mut json: String) -> Response {
     json.push('\n');
-    let mut response = ([(header::CONTENT_TYPE, "application/json")], json).into_response();
+    let mut response = Response::new(Body::from(json));
     let headers = response.headers_mut();
-    headers.insert("quorate-index", index.into());
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(INDEX_HEADER, index.into());
     let module = cluster.module().and_then(|module| HeaderValue::try_from(module).ok());
     if let Some(module) = module {
-        headers.insert("quorate-module", module);
+        headers.insert(MODULE_HEADER, module);
     }
     response
 }

@@ -1,5 +1,6 @@
 //! Sends commands and queries to the leader. They need no session, so many share a connection.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use quorate_client::{NodeConnection, Transport as _};
 use quorate_core::module::ModuleHash;
 use quorate_engine::PayloadKind;
 use quorate_protocol::v2::{ClientMessage, Outcome, Revision, ServerMessage};
+use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
 use tokio::sync::{mpsc, oneshot};
 
@@ -22,6 +24,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// A leader that does not answer for so long may be dead.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
+const NO_LEADER: &str = "the cluster has no leader";
 const SILENT: &str = "the leader does not answer";
 pub(crate) const BEHIND: &str = "this node is behind the leader";
 
@@ -59,14 +62,14 @@ struct Progress {
     /// The present attempt may have been executed.
     is_sent: bool,
     /// The last failure, or the step that the request waits for.
-    reason: String,
+    reason: Cow<'static, str>,
 }
 
 #[derive(Debug)]
 pub(crate) struct LeaderClient {
     cluster: Cluster,
-    /// By the address of the node and the name of the client.
-    connections: Mutex<BTreeMap<(String, String), Arc<Connection>>>,
+    /// By the name of the client.
+    connections: Mutex<BTreeMap<String, Arc<Connection>>>,
     /// Keeps the requests that wait for a new leader from opening a connection each.
     connecting: tokio::sync::Mutex<()>,
 }
@@ -96,7 +99,7 @@ impl LeaderClient {
 
     /// Sends a request until the leader gives an outcome that will not change soon, or until `expired`
     /// completes. Encodes it again for each attempt, because the active module may have changed.
-    /// `make_message` gets the hash of this module and the payload.
+    /// `make_message` gets a correlation number, the hash of this module and the payload.
     ///
     /// This node has applied the entry of the answer, so it has the module that can decode it.
     pub(crate) async fn request(
@@ -104,9 +107,9 @@ impl LeaderClient {
         client: Option<&str>,
         expired: impl Future<Output = ()>,
         request: &RequestJson,
-        make_message: impl Fn(ModuleHash, Vec<u8>) -> Message + Send + Sync,
+        make_message: impl Fn(u64, ModuleHash, Vec<u8>) -> ClientMessage + Send + Sync,
     ) -> Attempts {
-        let mut progress = Progress { reason: BEHIND.to_owned(), ..Progress::default() };
+        let mut progress = Progress { reason: BEHIND.into(), ..Progress::default() };
         let result = tokio::select! {
             biased;
             result = self.repeat(client, request, &make_message, &mut progress) => Some(result),
@@ -116,7 +119,7 @@ impl LeaderClient {
         match result {
             Some(result) => Attempts { result: result.map_err(RequestError::Refused), is_one_lost },
             None => {
-                let result = Err(RequestError::NoAnswer(reason));
+                let result = Err(RequestError::NoAnswer(reason.into_owned()));
                 Attempts { result, is_one_lost: is_one_lost || is_sent }
             }
         }
@@ -126,14 +129,15 @@ impl LeaderClient {
         &self,
         client: Option<&str>,
         request: &RequestJson,
-        make_message: &(impl Fn(ModuleHash, Vec<u8>) -> Message + Send + Sync),
+        make_message: &(impl Fn(u64, ModuleHash, Vec<u8>) -> ClientMessage + Send + Sync),
         progress: &mut Progress,
     ) -> Result<LeaderAnswer, Problem> {
         let mut pause = PAUSE_MIN;
         loop {
             let failure = match self.cluster.encode_for_leader(request).await {
                 Ok((module, payload)) => {
-                    match self.attempt(client, make_message(module, payload), progress).await {
+                    let message = |correlation| make_message(correlation, module, payload);
+                    match self.attempt(client, message, progress).await {
                         // The cluster refuses a command for another module, but a query names none.
                         Ok(LeaderAnswer { index: index @ 1.., .. })
                             if request.kind == PayloadKind::Query
@@ -149,7 +153,7 @@ impl LeaderClient {
                 Err(EncodeError::Refused(problem)) => return Err(problem),
             };
             let is_one_lost = progress.is_one_lost || failure.may_be_applied;
-            *progress = Progress { is_one_lost, is_sent: false, reason: failure.reason };
+            *progress = Progress { is_one_lost, is_sent: false, reason: failure.reason.into() };
             self.cluster.driver.sleep(pause.max(failure.pause)).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
@@ -158,21 +162,20 @@ impl LeaderClient {
     async fn attempt(
         &self,
         client: Option<&str>,
-        message: Message,
+        message: impl FnOnce(u64) -> ClientMessage,
         progress: &mut Progress,
     ) -> Result<LeaderAnswer, FailedAttempt> {
         let driver = &self.cluster.driver;
-        let leader = self.cluster.leader();
-        let leader = leader.ok_or_else(|| FailedAttempt::not_sent("the cluster has no leader"))?;
-        let connection = tokio::select! {
-            biased;
-            connection = self.connection(leader, client) => connection?,
-            () = driver.sleep(CONNECT_TIME_MAX) => {
-                return Err(FailedAttempt::not_sent("cannot connect to the leader"));
-            }
+        let leader = self.cluster.consensus.leadership().leader;
+        let leader = leader.ok_or_else(|| FailedAttempt::not_sent(NO_LEADER))?;
+        let connection = match self.open_connection(leader, client) {
+            Some(connection) => connection,
+            None => Box::pin(tokio::time::timeout(CONNECT_TIME_MAX, self.connect(leader, client)))
+                .await
+                .map_err(|_| FailedAttempt::not_sent("cannot connect to the leader"))??,
         };
         progress.is_sent = true;
-        SILENT.clone_into(&mut progress.reason);
+        progress.reason = SILENT.into();
         let answer = tokio::select! {
             biased;
             answer = connection.ask(message) => answer?,
@@ -195,55 +198,55 @@ impl LeaderClient {
             Outcome::NoModule => retry("the cluster has no module yet", 100),
             Outcome::Unknown => Err(FailedAttempt::lost("the leader changed during the command")),
             _ => {
-                BEHIND.clone_into(&mut progress.reason);
+                progress.reason = BEHIND.into();
                 self.cluster.wait_until_applied(answer.index).await;
                 Ok(answer)
             }
         }
     }
 
-    async fn connection(
+    fn open_connection(&self, leader: NodeId, client: Option<&str>) -> Option<Arc<Connection>> {
+        let connections = self.connections();
+        let connection = connections.get(client.unwrap_or_default())?;
+        (connection.leader == leader && !connection.waiting().has_ended)
+            .then(|| Arc::clone(connection))
+    }
+
+    async fn connect(
         &self,
-        leader: String,
+        leader: NodeId,
         client: Option<&str>,
     ) -> Result<Arc<Connection>, FailedAttempt> {
-        let key = (leader.clone(), client.unwrap_or_default().to_owned());
-        let existing = || {
-            let mut connections = self.connections();
-            connections.retain(|_, connection| !connection.waiting().has_ended);
-            connections.get(&key).cloned()
-        };
-        if let Some(connection) = existing() {
-            return Ok(connection);
-        }
         let _connecting = self.connecting.lock().await;
-        if let Some(connection) = existing() {
+        if let Some(connection) = self.open_connection(leader, client) {
             return Ok(connection);
         }
-        if self.cluster.leader().as_ref() != Some(&leader) {
+        if self.cluster.consensus.leadership().leader != Some(leader) {
             return Err(FailedAttempt::not_sent("the leader changes"));
         }
+        let address = self.cluster.consensus.client_address(leader);
+        let address = address.ok_or_else(|| FailedAttempt::not_sent(NO_LEADER))?;
         let transport = self.cluster.acting_for(client, self.cluster.node_transport());
-        let connection = transport.connect(leader).await.map_err(FailedAttempt::not_sent)?;
+        let connection = transport.connect(address).await.map_err(FailedAttempt::not_sent)?;
         let announcement = Revision::NEWEST.announcement().encode();
         let sent = connection.outgoing.send(announcement.map_err(FailedAttempt::not_sent)?).await;
         sent.map_err(|_| FailedAttempt::not_sent("the connection to the leader has ended"))?;
-        let connection = Connection::start(connection, &self.cluster.driver);
-        self.connections().insert(key, Arc::clone(&connection));
+        let connection = Connection::start(leader, connection, &self.cluster.driver);
+        let mut connections = self.connections();
+        connections.retain(|_, other| other.leader == leader && !other.waiting().has_ended);
+        connections.insert(client.unwrap_or_default().to_owned(), Arc::clone(&connection));
         Ok(connection)
     }
 
-    fn connections(&self) -> MutexGuard<'_, BTreeMap<(String, String), Arc<Connection>>> {
+    fn connections(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Connection>>> {
         self.connections.lock()
     }
 }
 
-/// Makes a message with a correlation number.
-pub(crate) type Message = Box<dyn FnOnce(u64) -> ClientMessage + Send>;
-
 /// A connection that many requests share. It ends when nothing refers to it any more.
 #[derive(Debug)]
 struct Connection {
+    leader: NodeId,
     outgoing: mpsc::Sender<Vec<u8>>,
     waiting: Arc<Mutex<Waiting>>,
 }
@@ -265,7 +268,7 @@ impl Waiting {
 }
 
 impl Connection {
-    fn start(connection: NodeConnection, driver: &Driver) -> Arc<Self> {
+    fn start(leader: NodeId, connection: NodeConnection, driver: &Driver) -> Arc<Self> {
         let NodeConnection { outgoing, mut incoming } = connection;
         let waiting = Arc::<Mutex<Waiting>>::default();
         let answered = Arc::clone(&waiting);
@@ -281,14 +284,18 @@ impl Connection {
             }
             answered.lock().end();
         });
-        Arc::new(Self { outgoing, waiting })
+        Arc::new(Self { leader, outgoing, waiting })
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock()
     }
 
-    async fn ask(&self, message: Message) -> Result<LeaderAnswer, FailedAttempt> {
+    /// Sends the message that `message` makes with a correlation number.
+    async fn ask(
+        &self,
+        message: impl FnOnce(u64) -> ClientMessage,
+    ) -> Result<LeaderAnswer, FailedAttempt> {
         let (reply, answer) = oneshot::channel();
         let correlation = {
             let mut waiting = self.waiting();

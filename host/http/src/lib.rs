@@ -15,6 +15,7 @@ mod leader_client;
 mod limits;
 mod payloads;
 mod problem;
+mod routes;
 mod schema;
 pub mod server;
 mod shared_connections;

@@ -1,13 +1,11 @@
 //! Converts between the JSON of clients and the payloads of the module. The active module does the work.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
 use quorate_core::module::ModuleHash;
-use quorate_core::state::StateView;
-use quorate_core::{query, stored_modules};
+use quorate_core::stored_modules;
 use quorate_engine::PayloadKind;
 use quorate_gateway::converter::ConversionError;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
@@ -37,7 +35,7 @@ pub(crate) struct RequestJson {
     pub(crate) kind: PayloadKind,
     /// Name from the path, if it has one.
     pub(crate) name: Option<String>,
-    pub(crate) json: Arc<str>,
+    pub(crate) json: String,
     /// Another spelling of a request without fields. Modules take either `"name"` or `{"name":{}}`.
     other_json: Option<String>,
 }
@@ -46,7 +44,7 @@ impl RequestJson {
     /// Reads the body of a request. With a name in the path, the body has only the fields.
     pub(crate) fn read(
         kind: PayloadKind,
-        name: Option<String>,
+        name: Option<&str>,
         body: &[u8],
     ) -> Result<Self, Problem> {
         let body = quorate_protocol::text::without_byte_order_mark(body);
@@ -57,11 +55,11 @@ impl RequestJson {
                 .map_err(|error| Problem::invalid(format!("the body is not JSON: {error}")))?;
             Some(json.get())
         };
-        let spell = |fields: Option<&str>| match (&name, fields) {
+        let spell = |fields: Option<&str>| match (name, fields) {
             (None, fields) => fields.unwrap_or("null").to_owned(),
-            (Some(name), None) => serde_json::Value::from(name.as_str()).to_string(),
+            (Some(name), None) => serde_json::Value::from(name).to_string(),
             (Some(name), Some(fields)) => {
-                format!("{{{}:{fields}}}", serde_json::Value::from(name.as_str()))
+                ["{", &serde_json::Value::from(name).to_string(), ":", fields, "}"].concat()
             }
         };
         let inner = fields.and_then(|fields| fields.strip_prefix('{')?.strip_suffix('}'));
@@ -69,8 +67,7 @@ impl RequestJson {
             None => name.is_some().then(|| spell(Some("{}"))),
             Some(_) => inner.is_some_and(|inner| inner.trim().is_empty()).then(|| spell(None)),
         };
-        let json = spell(fields).into();
-        Ok(Self { kind, name, json, other_json })
+        Ok(Self { kind, name: name.map(str::to_owned), json: spell(fields), other_json })
     }
 }
 
@@ -82,7 +79,9 @@ impl Cluster {
         request: &RequestJson,
     ) -> Result<(ModuleHash, Vec<u8>), EncodeError> {
         match self.encode(request).await {
-            Err(EncodeError::Refused(_)) if self.catch_up().await => self.encode(request).await,
+            Err(EncodeError::Refused(_)) if Box::pin(self.catch_up()).await => {
+                self.encode(request).await
+            }
             Err(EncodeError::Refused(_)) => Err(EncodeError::NotNow(
                 "this node's module does not take the request, and no leader confirms that it is \
                  the newest"
@@ -95,8 +94,8 @@ impl Cluster {
     /// Returns true if `module` was active at the entry `index`, which this node has applied.
     pub(crate) fn was_active(&self, module: ModuleHash, index: u64) -> bool {
         let view = self.state.view();
-        match query::active_module(&*view) {
-            Ok(Some(active)) if active.index <= index => active.hash == module,
+        match self.converter.active_module(&view) {
+            Ok(active) if active.module.index <= index => active.module.hash == module,
             _ => stored_modules::activations(&*view)
                 .is_ok_and(|all| stored_modules::active_module_at(&all, index) == Some(module)),
         }
@@ -107,7 +106,7 @@ impl Cluster {
         &self,
         request: &RequestJson,
     ) -> Result<(ModuleHash, Vec<u8>), EncodeError> {
-        let view: Arc<dyn StateView> = self.view_with_newest_module().await;
+        let view = self.view_with_newest_module().await;
         let mut converted = self.converter.to_payload(&view, request.kind, &request.json).await;
         if let (Err(ConversionError::Refused(_)), Some(json)) = (&converted, &request.other_json) {
             match self.converter.to_payload(&view, request.kind, json).await {
@@ -140,7 +139,7 @@ impl Cluster {
         payload: Vec<u8>,
         index: Option<u64>,
     ) -> Result<String, ConversionError> {
-        let view: Arc<dyn StateView> = match index {
+        let view = match index {
             Some(_) => self.state.view(),
             None => self.view_with_newest_module().await,
         };
@@ -154,7 +153,8 @@ impl Cluster {
 
     /// Returns the name and version of the active module.
     pub(crate) fn module(&self) -> Option<String> {
-        let manifest = query::active_module(&*self.state.view()).ok()??.manifest;
+        let active = self.converter.active_module(&self.state.view()).ok()?;
+        let manifest = &active.module.manifest;
         Some(format!("{} {}", manifest.name, manifest.version))
     }
 }
@@ -220,9 +220,8 @@ mod tests {
     #[test]
     fn name_in_the_path_is_the_variant() {
         let json = |name: Option<&str>, body: &str| {
-            let name = name.map(str::to_owned);
             let request = RequestJson::read(PayloadKind::Command, name, body.as_bytes());
-            request.map(|request| request.json.to_string()).ok()
+            request.map(|request| request.json).ok()
         };
         assert_eq!(json(Some("add"), "5").as_deref(), Some(r#"{"add":5}"#));
         assert_eq!(json(Some("reset"), "").as_deref(), Some(r#""reset""#));
@@ -253,7 +252,7 @@ mod tests {
             (r#"{"name":"a","items":[{}]}"#, "missing field `count`, in the field `items.0`"),
             (r#"{"name":"a"}"#, "missing field `items`"),
         ] {
-            let name = Some("Order".to_owned());
+            let name = Some("Order");
             let request = RequestJson::read(PayloadKind::Command, name, body.as_bytes()).unwrap();
             let error = serde_json::from_str::<Command>(&request.json).unwrap_err();
             let reason = request.with_field(&error.to_string());

@@ -1,9 +1,6 @@
 //! `/v1/schema` and `/openapi.json`: the types of the active module.
 
-use std::sync::Arc;
-
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use quorate_core::module::ModuleHash;
 use quorate_core::state::{Fault, StateView};
@@ -14,12 +11,12 @@ use serde_json::Value;
 use crate::api::Api;
 use crate::problem::Problem;
 
-pub(crate) async fn schema(State(api): State<Arc<Api>>) -> Result<Json<Value>, Problem> {
-    Ok(Json(of_active_module(&api).await?.document().clone()))
+pub(crate) async fn schema(api: &Api) -> Result<Json<Value>, Problem> {
+    Ok(Json(of_active_module(api).await?.document().clone()))
 }
 
-pub(crate) async fn openapi(State(api): State<Arc<Api>>) -> Result<Json<Value>, Problem> {
-    Ok(Json(of_active_module(&api).await?.openapi()))
+pub(crate) async fn openapi(api: &Api) -> Result<Json<Value>, Problem> {
+    Ok(Json(of_active_module(api).await?.openapi()))
 }
 
 async fn of_active_module(api: &Api) -> Result<Schema, Problem> {

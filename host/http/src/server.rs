@@ -31,16 +31,44 @@ pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time at shutdown in which an idle connection still takes a request, which may be on its way.
 const LAST_REQUEST_TIME: Duration = Duration::from_millis(250);
-/// Time that a [`Surplus`] connection has for its request.
+/// Time that a surplus connection has for its request.
 const SURPLUS_TIME_MAX: Duration = Duration::from_secs(2);
 /// Connections in the kernel's queue. Thousands of streams come at once when another node stops.
 const BACKLOG: u32 = 4096;
 /// Limits the head of a request, and the bytes that wait for a slow reader.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 
-/// Extension of a request whose connection is beyond [`ServerOptions::connections_max`]. Refuse it.
-#[derive(Debug, Clone, Copy)]
-pub struct Surplus;
+/// Answers requests. `Peer` is the other end of their connection.
+pub trait Handler<Peer>: Clone + Send + Sync + 'static {
+    /// `is_surplus` is true if the connection is beyond [`ServerOptions::connections_max`]. Refuse the request then.
+    fn handle(
+        &self,
+        request: Request<Incoming>,
+        peer: &Peer,
+        is_surplus: bool,
+    ) -> impl Future<Output = Response> + Send;
+}
+
+/// A router whose requests have a time limit, and their peer as an extension. It takes no surplus connections.
+#[derive(Debug, Clone)]
+pub struct TimedRouter {
+    pub router: Router,
+    /// Paths whose requests have no time limit of their own. They end with their connection.
+    pub slow_paths: &'static [&'static str],
+    /// Returns the response to a request that took too long.
+    pub timeout: fn() -> Response,
+}
+
+impl<Peer: Clone + Send + Sync + 'static> Handler<Peer> for TimedRouter {
+    async fn handle(&self, mut request: Request<Incoming>, peer: &Peer, _: bool) -> Response {
+        let is_slow = self.slow_paths.contains(&request.uri().path());
+        request.extensions_mut().insert(peer.clone());
+        tokio::select! {
+            Ok(response) = TowerToHyperService::new(self.router.clone()).call(request) => response,
+            () = tokio::time::sleep(REQUEST_TIME_MAX), if !is_slow => (self.timeout)(),
+        }
+    }
+}
 
 /// A connection, encrypted or not.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -49,7 +77,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for T {}
 
 /// Prepares accepted connections: encrypts them, and finds out who is at the other end.
 pub trait Handshake: Clone + Send + Sync + 'static {
-    /// The other end of a connection. Each request has it as an extension.
+    /// The other end of a connection.
     type Peer: Clone + Send + Sync + 'static;
 
     /// Prepares a connection.
@@ -68,7 +96,7 @@ pub struct ServerOptions {
     /// Name of the API in log lines.
     pub name: &'static str,
     pub connections_max: usize,
-    /// Further connections that are accepted as [`Surplus`]. Others wait in the kernel's queue.
+    /// Further connections that are accepted only to refuse their request. Others wait in the kernel's queue.
     pub surplus_max: usize,
     /// Connections from another server beyond this are closed, so that a single one cannot use up all.
     pub connections_per_address: usize,
@@ -76,10 +104,6 @@ pub struct ServerOptions {
     pub answers_half_closed: bool,
     /// Time after which a connection takes no further request. Slow readers cannot hold it for longer.
     pub connection_time_max: Option<Duration>,
-    /// Paths whose requests have no time limit of their own. They end with their connection.
-    pub slow_paths: &'static [&'static str],
-    /// Returns the response to a request that took too long. `None` if the router limits the time.
-    pub timeout: Option<fn() -> Response>,
 }
 
 /// A running HTTP server. Dropping it stops it at once.
@@ -94,15 +118,15 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Serves `router` on `address` until [`HttpServer::shutdown`].
+    /// Serves `handler` on `address` until [`HttpServer::shutdown`].
     ///
     /// # Errors
     /// If the address cannot be bound.
-    pub async fn start(
+    pub async fn start<H: Handshake>(
         address: SocketAddr,
-        router: Router,
+        handler: impl Handler<H::Peer>,
         options: ServerOptions,
-        handshake: impl Handshake,
+        handshake: H,
         driver: Driver,
     ) -> io::Result<Self> {
         let listener = listen(address)?;
@@ -110,7 +134,7 @@ impl HttpServer {
         let (stop, stopping) = watch::channel(false);
         let connections_max = options.connections_max + options.surplus_max;
         let connections = Arc::new(Semaphore::new(connections_max));
-        let server = ConnectionServer::new(router, options, handshake, driver.clone(), stopping);
+        let server = ConnectionServer::new(handler, options, handshake, driver.clone(), stopping);
         let accepting = driver.task(server.accept(listener, connections.clone()));
         Ok(Self { address, stop, connections, connections_max, accepting, driver })
     }
@@ -142,8 +166,8 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Serves connections. Each one has its own task and a clone of this.
 #[derive(Clone)]
-pub(crate) struct ConnectionServer<H> {
-    router: Router,
+pub(crate) struct ConnectionServer<H, R> {
+    handler: R,
     options: ServerOptions,
     handshake: H,
     driver: Driver,
@@ -151,16 +175,16 @@ pub(crate) struct ConnectionServer<H> {
     log_limit: Arc<RateLimit>,
 }
 
-impl<H: Handshake> ConnectionServer<H> {
+impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
     pub(crate) fn new(
-        router: Router,
+        handler: R,
         options: ServerOptions,
         handshake: H,
         driver: Driver,
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let log_limit = Arc::new(RateLimit::for_log(driver.now()));
-        Self { router, options, handshake, driver, stopping, log_limit }
+        Self { handler, options, handshake, driver, stopping, log_limit }
     }
 
     async fn accept(self, listener: TcpListener, connections: Arc<Semaphore>) {
@@ -238,28 +262,13 @@ impl<H: Handshake> ConnectionServer<H> {
     }
 
     pub(crate) async fn serve(self, stream: Box<dyn ByteStream>, peer: H::Peer, is_surplus: bool) {
-        let router = TowerToHyperService::new(self.router);
+        let (handler, peer) = (&self.handler, &peer);
         let (driver, options, stopping) = (&self.driver, &self.options, &self.stopping);
         let (reader, writer) = tokio::io::split(stream);
         let reader = &SharedReader(Arc::new(Mutex::new(reader)));
         let streaming = &Notify::new();
-        let service = service_fn(|mut request: Request<Incoming>| {
-            let is_slow = options.slow_paths.contains(&request.uri().path());
-            let timeout = options.timeout.filter(|_| !is_slow);
-            request.extensions_mut().insert(peer.clone());
-            if is_surplus {
-                request.extensions_mut().insert(Surplus);
-            }
-            let response = router.call(request);
-            async move {
-                let too_long = async {
-                    driver.sleep(REQUEST_TIME_MAX).await;
-                    timeout
-                };
-                let mut response = tokio::select! {
-                    Ok(response) = response => response,
-                    Some(timeout) = too_long => timeout(),
-                };
+        let service = service_fn(|request| {
+            handler.handle(request, peer, is_surplus).map(move |mut response| {
                 let headers = response.headers_mut();
                 let content_type = headers.get(header::CONTENT_TYPE);
                 let is_stream = content_type.is_some_and(|kind| kind == "text/event-stream");
@@ -274,7 +283,7 @@ impl<H: Handshake> ConnectionServer<H> {
                     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
                 }
                 Ok::<_, std::convert::Infallible>(response)
-            }
+            })
         });
         let reader_has_gone = async {
             streaming.notified().await;

@@ -8,9 +8,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Extension;
-use axum::body::Bytes;
-use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
@@ -28,14 +25,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::api::{Api, ApiClient, StartedApi};
 use crate::calls::{
-    KEY_HEADER, NameInPath, SESSION_HEADER, parse_claim, read_session, session_ended, success,
-    unavailable,
+    KEY_HEADER, SESSION_HEADER, parse_claim, read_session, session_ended, success, unavailable,
 };
 use crate::cluster::Cluster;
 use crate::leader_client::BEHIND;
 use crate::limits::{ApiLimits, Counted};
 use crate::payloads::{EncodeError, RequestJson};
 use crate::problem::{Applied, Problem};
+use crate::routes::ApiRequest;
 use crate::shared_connections::SharedConnections;
 
 /// Time to open the session, and again to run the command.
@@ -151,25 +148,20 @@ impl EventId {
 }
 
 /// Opens a session, runs a command in it, and sends the requests of the module.
-pub(crate) async fn open(
-    State(api): State<Arc<Api>>,
-    Extension(client): Extension<ApiClient>,
-    NameInPath(name): NameInPath,
-    RawQuery(params): RawQuery,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, Problem> {
+pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Response, Problem> {
+    let ApiRequest { name, params, headers, body, .. } = *request;
+    let client = request.client.clone();
     let StartedApi { cluster, streams, .. } = api.started()?;
     let has_command = name.is_some() || !body.is_empty();
-    let request = RequestJson::read(PayloadKind::Command, name, &body)?;
-    let is_acknowledged_by_client = match params.as_deref() {
+    let request = RequestJson::read(PayloadKind::Command, name, body)?;
+    let is_acknowledged_by_client = match params {
         None | Some("") => false,
         Some("ack=client") => true,
         Some(other) => {
             return Err(Problem::invalid(format!("`?{other}` is unknown; there is `?ack=client`")));
         }
     };
-    let last_event = last_event(&headers)?;
+    let last_event = last_event(headers)?;
     // The session has run the command already if the reader continues a stream.
     let runs_command = has_command && last_event.is_none();
     if runs_command {
@@ -183,9 +175,9 @@ pub(crate) async fn open(
     }
     let claim = match last_event {
         Some(event) => Some(event.claim),
-        None => read_session(&headers)?,
+        None => read_session(headers)?,
     };
-    let capabilities = capabilities(&headers)?;
+    let capabilities = capabilities(headers)?;
     client.require_session(cluster, claim, &capabilities)?;
     if *api.stopping().borrow() {
         return Err(api.gave_up("it opens no more streams"));
@@ -266,15 +258,11 @@ async fn encode(cluster: &Cluster, request: &RequestJson) -> Result<Vec<u8>, Pro
 }
 
 /// Closes a session, and so ends its stream on any node.
-pub(crate) async fn close(
-    State(api): State<Arc<Api>>,
-    Extension(client): Extension<ApiClient>,
-    headers: HeaderMap,
-) -> Result<StatusCode, Problem> {
+pub(crate) async fn close(api: &Api, request: &ApiRequest<'_>) -> Result<StatusCode, Problem> {
     let StartedApi { cluster, streams, .. } = api.started()?;
-    let claim = read_session(&headers)?;
+    let claim = read_session(request.headers)?;
     let claim = claim.ok_or_else(|| Problem::invalid("the header Quorate-Session is missing"))?;
-    let session = streams.session(cluster, &client, Some(claim)).build();
+    let session = streams.session(cluster, request.client, Some(claim)).build();
     let session = session.map_err(connect_problem)?;
     let mut connected = session.connect().await;
     if connected.is_ok() {
@@ -314,11 +302,8 @@ struct Acknowledgement {
 }
 
 /// Acknowledges the events of a stream with `?ack=client`, up to an id.
-pub(crate) async fn acknowledge(
-    State(api): State<Arc<Api>>,
-    body: Bytes,
-) -> Result<StatusCode, Problem> {
-    let body = quorate_protocol::text::without_byte_order_mark(&body);
+pub(crate) fn acknowledge(api: &Api, body: &[u8]) -> Result<StatusCode, Problem> {
+    let body = quorate_protocol::text::without_byte_order_mark(body);
     let body: Acknowledgement = serde_json::from_slice(body)
         .map_err(|error| Problem::invalid(format!("the body is not {{\"id\":ID}}: {error}")))?;
     let event = EventId::parse(&body.id);

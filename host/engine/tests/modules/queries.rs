@@ -1,9 +1,9 @@
 //! Queries, and conversions between payloads and JSON.
 
 use quorate_core::context::{Access, CallContext};
-use quorate_core::module::{CallResult, ModuleHash, ModuleLimits, ModuleReturn, Trap};
+use quorate_core::module::{CallResult, Export, ModuleHash, ModuleLimits, ModuleReturn, Trap};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
-use quorate_engine::{Config, Engine, PayloadKind, QueryError};
+use quorate_engine::{Config, Conversion, Engine, PayloadKind, QueryError};
 use std::sync::Arc;
 
 use crate::common::probe::{DATA, GET, OUT, PUT, input};
@@ -115,6 +115,40 @@ fn conversions_get_the_payload_kind_and_no_store() {
     assert_eq!(response(&ran).len(), 1 + json.len());
     let ran = ENGINE.payload_to_json(hash, &limits, PayloadKind::Command, b"", 1_000).unwrap();
     assert_eq!(ran.outcome, Err(Trap::NotAllowed));
+}
+
+#[test]
+fn brief_conversion_needs_an_idle_instance_and_little_work() {
+    // Returns an empty payload, after a million rounds for each byte of JSON.
+    let body = format!(
+        "{} (func (export \"quorate_payload_from_json\") (param i32) (param $left i32) (result i64)
+                (local.set $left (i32.mul (i32.sub (local.get $left) (i32.const 1)) (i32.const 1000000)))
+                (loop $again
+                    (local.set $left (i32.sub (local.get $left) (i32.const 1)))
+                    (br_if $again (i32.gt_s (local.get $left) (i32.const 0))))
+                {})",
+        apply_function("(i64.const 0)"),
+        pair(0, 1)
+    );
+    let engine = Engine::new(Config::default()).unwrap();
+    let hash = load(&engine, &module(&body));
+    let conversion = |limits: &ModuleLimits, json: &[u8]| {
+        Conversion::new(hash, limits, Export::PayloadFromJson, PayloadKind::Command, json)
+    };
+    let limits = ModuleLimits::default();
+    let (short, long) = (conversion(&limits, b""), conversion(&limits, b"5"));
+    let converted = ModuleReturn::Success(Vec::new());
+
+    assert_eq!(engine.convert_briefly(&short, 1), None);
+    assert_eq!(engine.convert(&short, 1).unwrap().outcome, Ok(converted.clone()));
+    assert_eq!(engine.convert_briefly(&short, 1), Some(converted.clone()));
+    let smaller = ModuleLimits { memory_bytes_max: limits.memory_bytes_max / 2, ..limits };
+    assert_eq!(engine.convert_briefly(&conversion(&smaller, b""), 1), None);
+
+    assert_eq!(engine.convert_briefly(&long, 1), None);
+    assert_eq!(engine.convert(&long, 1).unwrap().outcome, Ok(converted));
+    let refused = (0..1000).take_while(|_| engine.convert_briefly(&short, 1).is_none()).count();
+    assert!((1..1000).contains(&refused), "{refused}");
 }
 
 #[test]

@@ -7,8 +7,8 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::http::StatusCode;
-use quorate_core::state::StateView;
 use quorate_gateway::converter::{ConversionError, Converter};
+use quorate_storage::state::AppliedView;
 use serde_json::value::RawValue;
 
 use super::api::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
@@ -30,7 +30,7 @@ pub(super) async fn convert(
     let request: ConversionRequest = serde_json::from_slice(&body).map_err(HttpError::invalid)?;
     let converted = match Conversion::try_from(request)? {
         Conversion::FromJson { kind, json } => {
-            let (converter, view, _) = converter(&admin).await?;
+            let (converter, view) = converter(&admin).await?;
             let (_, payload) = converter.to_payload(&view, kind, &json).await?;
             ConversionResponse { json: None, payload: Some(hex::encode(payload)) }
         }
@@ -39,8 +39,8 @@ pub(super) async fn convert(
                 // A client gets its response before the followers apply the entry.
                 group.apply_status().wait_briefly_for(index).await;
             }
-            let (converter, view, applied) = converter(&admin).await?;
-            if let Some(index) = index.filter(|index| *index > applied) {
+            let (converter, view) = converter(&admin).await?;
+            if let Some(index) = index.filter(|index| *index > view.applied_index()) {
                 return Err(ConversionError::Behind(index).into());
             }
             let json = converter.to_json(&view, kind, &payload, index).await?;
@@ -76,14 +76,12 @@ impl TryFrom<ConversionRequest> for Conversion {
     }
 }
 
-/// Also returns the data with the newest module, and the index of its last entry.
-async fn converter(admin: &AdminState) -> Result<(Converter, Arc<dyn StateView>, u64), HttpError> {
+/// Also returns the data with the newest module.
+async fn converter(admin: &AdminState) -> Result<(Converter, Arc<AppliedView>), HttpError> {
     // Clients wait for a module in the same way while the node starts.
     let group = admin.group().map_err(|_| ConversionError::NoModule)?;
     group.apply_status().wait_for_activation().await;
-    let view = group.state().view();
-    let applied = view.applied_index();
-    Ok((group.converter().clone(), view, applied))
+    Ok((group.converter().clone(), group.state().view()))
 }
 
 /// Checks the JSON of a module.

@@ -11,7 +11,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Router, middleware};
 use quorate_http::cors::{check_host, check_origin};
-use quorate_http::server::{ByteStream, Handshake, HttpServer, ServerOptions};
+use quorate_http::server::{ByteStream, Handshake, HttpServer, ServerOptions, TimedRouter};
 use quorate_runtime::drive::Driver;
 use tokio::net::TcpStream;
 
@@ -49,11 +49,14 @@ pub async fn serve(
         connections_per_address: 16,
         answers_half_closed: false,
         connection_time_max: Some(Duration::from_secs(300)),
+    };
+    let router = TimedRouter {
+        router,
         slow_paths: &["/v1/modules/dry-run", crate::compat::PLAN_PATH],
-        timeout: Some(|| {
+        timeout: || {
             let message = "the request took too long";
             HttpError::new(StatusCode::REQUEST_TIMEOUT, ErrorCode::Timeout, message).into_response()
-        }),
+        },
     };
     HttpServer::start(address, router, options, OperatorHandshake(identity), driver).await
 }

@@ -1,0 +1,112 @@
+//! Conversions between JSON and payloads. They share instances, because a new instance costs far more than a usual
+//! conversion.
+
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+use quorate_core::context::CallContext;
+use quorate_core::module::{
+    CallResult, Export, Instance as _, ModuleHash, ModuleLimits, ModuleReturn, Trap,
+};
+
+use crate::engine::{Engine, PayloadKind, QueryError};
+use crate::instance::WasmInstance;
+
+/// Limits of [`Engine::convert_briefly`]. They allow about 0.1 ms of work.
+const BRIEF_FUEL: u64 = 300_000;
+const BRIEF_BYTES_MAX: usize = 4 << 10;
+/// Running out of fuel costs an instance. So this many conversions after it do not try to be brief.
+const BRIEF_BACKOFF: u32 = 256;
+const IDLE_INSTANCES_MAX: usize = 8;
+
+/// A call of [`Export::PayloadFromJson`] or [`Export::PayloadToJson`].
+#[derive(Debug, Clone)]
+pub struct Conversion {
+    module: ModuleHash,
+    limits: ModuleLimits,
+    export: Export,
+    input: Vec<u8>,
+}
+
+impl Conversion {
+    pub fn new(
+        module: ModuleHash,
+        limits: &ModuleLimits,
+        export: Export,
+        kind: PayloadKind,
+        bytes: &[u8],
+    ) -> Self {
+        Self { module, limits: limits.clone(), export, input: [&[kind as u8], bytes].concat() }
+    }
+
+    fn instance_key(&self) -> InstanceKey {
+        (self.module, self.limits.memory_bytes_max)
+    }
+}
+
+/// The module of an instance, and its limit of memory.
+type InstanceKey = (ModuleHash, u64);
+
+/// Instances that wait for the next conversion.
+#[derive(Debug, Default)]
+pub(crate) struct IdleInstances {
+    instances: Mutex<Vec<(InstanceKey, Box<WasmInstance>)>>,
+    /// The rest of [`BRIEF_BACKOFF`].
+    backoff: AtomicU32,
+}
+
+impl IdleInstances {
+    fn take(&self, key: InstanceKey) -> Option<Box<WasmInstance>> {
+        let mut idle = self.instances.lock();
+        let position = idle.iter().rposition(|(of, _)| *of == key)?;
+        Some(idle.remove(position).1)
+    }
+
+    /// Drops the instance that has been idle longest, if there are too many.
+    fn put(&self, key: InstanceKey, instance: Box<WasmInstance>) {
+        let mut idle = self.instances.lock();
+        let _oldest = (idle.len() == IDLE_INSTANCES_MAX).then(|| idle.remove(0));
+        idle.push((key, instance));
+        drop(idle);
+    }
+}
+
+impl Engine {
+    /// Converts with a loaded module, as [`Engine::payload_from_json`] does, but shares the instance with other
+    /// conversions. Blocks.
+    ///
+    /// # Errors
+    /// The same as [`Engine::query_runner`].
+    pub fn convert(&self, conversion: &Conversion, ticks: u64) -> Result<CallResult, QueryError> {
+        let Conversion { module, limits, export, input } = conversion;
+        let mut runner = self.query_runner(*module, limits)?;
+        runner.instance = self.idle_instances.take(conversion.instance_key()).map(|idle| *idle);
+        let ran = runner.call_export(*export, input, &mut CallContext::default(), ticks)?;
+        if let Some(instance) = runner.instance {
+            self.idle_instances.put(conversion.instance_key(), Box::new(instance));
+        }
+        Ok(ran)
+    }
+
+    /// Converts in an idle instance, and so briefly that an async task may call this. Returns `None` if that is
+    /// not possible, or if the module traps. [`Engine::convert`] must decide then.
+    pub fn convert_briefly(&self, conversion: &Conversion, ticks: u64) -> Option<ModuleReturn> {
+        let Conversion { export, input, .. } = conversion;
+        let backoff = &self.idle_instances.backoff;
+        let is_backing_off =
+            backoff.fetch_update(Relaxed, Relaxed, |rest| rest.checked_sub(1)).is_ok();
+        if is_backing_off || input.len() > BRIEF_BYTES_MAX {
+            return None;
+        }
+        let mut instance = self.idle_instances.take(conversion.instance_key())?;
+        instance.set_deadline(ticks);
+        let ran = instance.call(*export, input, BRIEF_FUEL, &mut CallContext::default()).ok()?;
+        if !ran.discard_instance {
+            self.idle_instances.put(conversion.instance_key(), instance);
+        }
+        if ran.outcome == Err(Trap::OutOfFuel) {
+            backoff.store(BRIEF_BACKOFF, Relaxed);
+        }
+        ran.outcome.ok()
+    }
+}

@@ -1,0 +1,242 @@
+//! The paths of the API, and the checks that all requests pass.
+//!
+//! This is a `match` and not a router, because the layers and extractors of a router cost more than the rest of a call.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Method, Request, StatusCode, Uri, header};
+use axum::response::{IntoResponse as _, Response};
+use futures::StreamExt as _;
+use hyper::body::Incoming;
+use percent_encoding::percent_decode_str;
+use quorate_runtime::metrics::{HttpOutcome, HttpRoute, Slug, observe};
+use tokio::sync::SemaphorePermit;
+
+use crate::api::{Api, ApiClient, ApiOptions};
+use crate::limits::ApiLimits;
+use crate::problem::{Applied, EarlierSender, Problem};
+use crate::server::{Handler, REQUEST_TIME_MAX};
+use crate::{calls, cors, schema, streams};
+
+/// Replaces the rest of a request's time when the node stops. The server waits a little longer.
+const STOP_TIME_MAX: Duration = Duration::from_millis(2500);
+/// JSON takes more bytes than the payload, which has at most 1 MiB.
+pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
+
+/// A request that has passed the checks.
+pub(crate) struct ApiRequest<'a> {
+    pub(crate) client: &'a ApiClient,
+    /// The name of a command or query in the path, if it has one.
+    pub(crate) name: Option<&'a str>,
+    /// The part of the URL after `?`.
+    pub(crate) params: Option<&'a str>,
+    pub(crate) headers: &'a HeaderMap,
+    pub(crate) body: &'a [u8],
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Route {
+    Call,
+    Query,
+    Stream,
+    Ack,
+    Close,
+    Schema,
+    OpenApi,
+}
+
+impl Route {
+    /// Also returns the name of a command or query in the path, still percent-encoded.
+    fn of(path: &str) -> Option<(Self, Option<&str>)> {
+        if path == "/openapi.json" {
+            return Some((Self::OpenApi, None));
+        }
+        let mut segments = path.strip_prefix("/v1/")?.split('/');
+        let (first, name) = (segments.next()?, segments.next());
+        let route = match (first, name) {
+            (_, Some("")) => return None,
+            ("call", _) => Self::Call,
+            ("query", _) => Self::Query,
+            ("stream", _) => Self::Stream,
+            ("ack", None) => Self::Ack,
+            ("close", None) => Self::Close,
+            ("schema", None) => Self::Schema,
+            _ => return None,
+        };
+        segments.next().is_none().then_some((route, name))
+    }
+
+    /// Returns the value of the header `Allow`.
+    fn methods(self) -> &'static str {
+        if matches!(self, Self::Schema | Self::OpenApi) { "GET,HEAD" } else { "POST" }
+    }
+}
+
+/// Returns the part of the path after `/v1/`, if it names a route that has metrics of its own.
+fn metrics_label(uri: &Uri) -> &'static str {
+    let name = uri.path().strip_prefix("/v1/").and_then(|path| path.split('/').next());
+    let routes = ["call", "query", "stream", "ack", "close"];
+    routes.into_iter().find(|route| Some(*route) == name).unwrap_or("other")
+}
+
+impl<Peer: Sync> Handler<Peer> for Arc<Api> {
+    async fn handle(&self, request: Request<Incoming>, _: &Peer, is_surplus: bool) -> Response {
+        let (head, body) = request.into_parts();
+        let (route, began) = (metrics_label(&head.uri), self.driver.now());
+        let mut response = check_sender(self, &head, body, is_surplus).await;
+        if route == "call" && head.headers.contains_key(calls::KEY_HEADER) {
+            consider_earlier_attempts(&mut response);
+        }
+        let route = Slug(route);
+        let (metrics, status) = (self.metrics(), response.status().as_u16());
+        metrics.http_requests.get_or_create(&HttpOutcome { route, status }).inc();
+        let elapsed = self.driver.now().saturating_duration_since(began);
+        observe(&metrics.http_request_duration.get_or_create(&HttpRoute { route }), elapsed);
+        response
+    }
+}
+
+/// Corrects `applied` in every problem of a command whose client has sent an idempotency key. The request
+/// may be a repeat.
+fn consider_earlier_attempts(response: &mut Response) {
+    if let Some(problem) = response.extensions_mut().remove::<Problem>() {
+        let problem = problem.after_earlier_attempts(EarlierSender::Client);
+        *response.body_mut() = problem.into_response().into_body();
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+    }
+}
+
+/// Returns the bearer token of a request.
+fn token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+}
+
+/// Refuses clients with a wrong token, and web pages except those that the operator has allowed. Limits the time of
+/// all other requests.
+async fn check_sender(api: &Arc<Api>, head: &Parts, body: Incoming, is_surplus: bool) -> Response {
+    let ApiOptions { own_name, origins, clients, .. } = &api.options;
+    let token = token(&head.headers);
+    let caller = clients(token);
+    // Without keys, a node accepts every token.
+    let has_own_token = token.is_some() && caller != Ok(None);
+    if let Err(problem) = cors::check_page(&head.headers, has_own_token, own_name, origins) {
+        return problem.into_response();
+    }
+    let origin = head.headers.get(header::ORIGIN);
+    let mut response = match caller {
+        _ if origin.is_some() && head.method == Method::OPTIONS => cors::preflight(),
+        Ok(caller) => {
+            let client = ApiClient { caller, token: token.map(str::to_owned) };
+            let response = tokio::select! {
+                biased;
+                response = route(api, &client, head, body, is_surplus) => response,
+                () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
+            };
+            response.into_response()
+        }
+        Err(reason) => {
+            let (status, title) = (StatusCode::UNAUTHORIZED, "the token is missing or wrong");
+            let problem = Problem::new(status, "unauthorized", title, reason);
+            ([(header::WWW_AUTHENTICATE, "Bearer")], problem).into_response()
+        }
+    };
+    if let Some(origin) = origin {
+        cors::allow(origin.clone(), &mut response);
+    }
+    response
+}
+
+fn took_too_long() -> Problem {
+    let (status, title) = (StatusCode::GATEWAY_TIMEOUT, "the request took too long");
+    let detail = "if it was a command, it may have been applied";
+    Problem::new(status, "timeout", title, detail).applied(Applied::Unknown)
+}
+
+/// Passes a request to the handler of its path.
+async fn route(
+    api: &Arc<Api>,
+    client: &ApiClient,
+    head: &Parts,
+    body: Incoming,
+    is_surplus: bool,
+) -> Result<Response, Problem> {
+    let (body, _memory) = receive_body(api, body).await?;
+    // Only now, because closing a connection with unread bytes can destroy the response.
+    if is_surplus {
+        let ApiLimits { streams, calls, .. } = api.limits();
+        let detail = format!("this node has {} connections already", streams + calls);
+        let title = "the node has too many connections";
+        return Err(api.refuse_at_limit("too-many-connections", title, &detail));
+    }
+    let (route, name) = Route::of(head.uri.path()).ok_or_else(|| {
+        let paths = "the paths are /v1/call, /v1/query, /v1/stream, /v1/ack, /v1/close, /v1/schema \
+                     and /openapi.json";
+        Problem::new(StatusCode::NOT_FOUND, "not-found", "no such path", paths)
+    })?;
+    if !route.methods().split(',').any(|method| head.method == method) {
+        let title = "the path does not accept this method";
+        let detail = "use POST, or GET for /v1/schema and /openapi.json";
+        let problem =
+            Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", title, detail);
+        return Ok(([(header::ALLOW, route.methods())], problem).into_response());
+    }
+    let name = name.map(|name| percent_decode_str(name).decode_utf8()).transpose();
+    let name = name.map_err(|_| Problem::invalid("the name in the path is not UTF-8"))?;
+    let (name, params, headers) = (name.as_deref(), head.uri.query(), &head.headers);
+    let request = &ApiRequest { client, name, params, headers, body: &body };
+    // Other handlers than these two are boxed, because the largest one decides the size of this future.
+    match route {
+        Route::Call => calls::call(api, request).await,
+        Route::Query => calls::query(api, request).await,
+        Route::Stream => Box::pin(streams::open(Arc::clone(api), request)).await,
+        Route::Ack => Ok(streams::acknowledge(api, request.body)?.into_response()),
+        Route::Close => Ok(Box::pin(streams::close(api, request)).await?.into_response()),
+        Route::Schema => Ok(Box::pin(schema::schema(api)).await?.into_response()),
+        Route::OpenApi => Ok(Box::pin(schema::openapi(api)).await?.into_response()),
+    }
+}
+
+/// Receives the body of a request, and reserves its memory. Fails if the bodies of all requests need too much.
+async fn receive_body(
+    api: &Api,
+    body: Incoming,
+) -> Result<(Vec<u8>, Option<SemaphorePermit<'_>>), Problem> {
+    let mut frames = Body::new(body).into_data_stream();
+    let (mut body, mut reserved) = (Vec::new(), None::<SemaphorePermit<'_>>);
+    while let Some(frame) = frames.next().await {
+        let frame: Bytes = frame.map_err(Problem::invalid)?;
+        if body.len() + frame.len() > BODY_BYTES_MAX {
+            return Err(calls::too_large(format!("at most {BODY_BYTES_MAX} bytes are allowed")));
+        }
+        let bytes = api.body_bytes.try_acquire_many(frame.len() as u32).map_err(|_| {
+            let detail = "other requests need the memory";
+            api.note_limit("too-many-bytes", detail);
+            calls::unavailable(detail)
+        })?;
+        match &mut reserved {
+            Some(reserved) => reserved.merge(bytes),
+            None => reserved = Some(bytes),
+        }
+        body.extend_from_slice(&frame);
+    }
+    Ok((body, reserved))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_calls_queries_and_streams_have_a_name() {
+        assert_eq!(Route::of("/v1/call"), Some((Route::Call, None)));
+        assert_eq!(Route::of("/v1/stream/a%2Fb"), Some((Route::Stream, Some("a%2Fb"))));
+        for path in ["/", "/v1/", "/v1/call/", "/v1/call/a/", "/v1/call/a/b", "/v1/ack/a", "/call"]
+        {
+            assert_eq!(Route::of(path), None, "{path}");
+        }
+    }
+}
