@@ -1,6 +1,7 @@
 //! Measures Quorate on this computer. README.md has the method, and docs/performance.md the results.
 
 mod apply;
+mod backup;
 mod closed_loop;
 mod cluster;
 mod compare;
@@ -62,6 +63,8 @@ enum Command {
     Failover(failover::Arguments),
     /// Measure commands, memory, restart, snapshot and catch-up while the data grows
     Growth(growth::Arguments),
+    /// Measure the cost of a continuous backup, and the time and memory of `extract`
+    Backup(backup::Arguments),
     /// Measure pauses during the deployment of a module
     Deploy(deploy::Arguments),
     /// Measure the state machine alone
@@ -94,6 +97,7 @@ async fn measure() -> Result<()> {
             failover::run(cluster::start(binary).await?, &arguments).await
         }
         Command::Growth(arguments) => growth::run(cluster::start(binary).await?, &arguments).await,
+        Command::Backup(arguments) => backup::run(binary, &arguments).await,
         Command::Deploy(arguments) => deploy::run(cluster::start(binary).await?, &arguments).await,
         Command::Apply(arguments) => apply::run(&arguments).await,
         Command::Migrate(arguments) => migrate::run(&arguments).await,
