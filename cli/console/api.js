@@ -1,7 +1,14 @@
 // Requests to the process that serves this page. It passes them on to the nodes.
 
+/** @import { CallKind, DryRun, Report } from "./types.js" */
+
+/** The process needs at most 8 s for the status, even if nodes are silent. */
+const STATUS_MS_MAX = 12_000;
+const READ_MS_MAX = 8000;
+
 /** The answer of a node or of `quorate console` to a request that failed. */
 export class RequestError extends Error {
+  /** @param {{ code: string, message: string, hint?: string }} error */
   constructor({ code, message, hint }) {
     super(hint ? `${message}\n${hint}` : message);
     this.code = code;
@@ -9,31 +16,76 @@ export class RequestError extends Error {
 }
 
 /** The secret of this console, from the address of the page. */
-const key = new URLSearchParams(location.search).get("key");
+export const secret = new URLSearchParams(location.search).get("key");
 
+/**
+ * @param {string} path
+ * @param {RequestInit} options
+ */
 async function request(path, options) {
-  const headers = { authorization: `Bearer ${key}` };
-  const response = await fetch(path, { ...options, headers }).catch(() => {
-    throw new RequestError({ code: "stopped", message: "`quorate console` does not answer" });
-  });
-  if (response.headers.get("content-type") === "text/plain") return response.text();
-  const body = await response.json();
-  if (body?.error?.code) throw new RequestError(body.error);
+  const headers = { authorization: `Bearer ${secret}` };
+  /** @returns {never} */
+  const fail = () => {
+    const message = options.signal?.aborted
+      ? "there was no answer in time"
+      : "`quorate console` does not answer";
+    throw new RequestError({ code: "no-answer", message });
+  };
+  const response = await fetch(path, { ...options, headers }).catch(fail);
+  const text = await response.text().catch(fail);
+  if (response.headers.get("content-type") === "text/plain") return text;
+  const body = JSON.parse(text);
+  if (!response.ok) throw new RequestError(body.error);
   return body;
 }
 
-/** Returns the JSON of `quorate cluster status`. Requests to a node need its result. */
-export const getStatus = () => request("/status");
+/**
+ * Returns the report of `quorate cluster status`. Requests to a node need its result.
+ * @returns {Promise<Report>}
+ */
+export const getStatus = () => request("/status", { signal: AbortSignal.timeout(STATUS_MS_MAX) });
 
-/** Sends a GET request to the admin API of a node. */
-export const getFromNode = (node, path) => request(`/nodes/${node}${path}`);
+/**
+ * Sends a GET request to the admin API of a node.
+ * @param {string} node
+ * @param {string} path
+ */
+export const getFromNode = (node, path) =>
+  request(`/nodes/${node}${path}`, { signal: AbortSignal.timeout(READ_MS_MAX) });
 
-/** Sends a POST request to the admin API of a node. `body` is a file, or becomes JSON. */
+/**
+ * Sends a POST request to the admin API of a node.
+ * @param {string} node
+ * @param {string} path
+ * @param {object} body A file, or a value that becomes JSON.
+ */
 export const postToNode = (node, path, body = {}) =>
   request(`/nodes/${node}${path}`, {
     method: "POST",
     body: body instanceof Blob ? body : JSON.stringify(body),
   });
 
-/** Sends a command or a query to the module. `kind` is one of these words, and `json` a text. */
+/**
+ * Returns the error with which `quorate module deploy --dry-run` would end, or null.
+ * @param {DryRun} report
+ * @returns {Promise<string | null>}
+ */
+export const judgeDryRun = (report) =>
+  request("/dry-run-problem", { method: "POST", body: JSON.stringify(report) });
+
+/**
+ * Sends a command or a query to the module.
+ * @param {CallKind} kind
+ * @param {string} json
+ * @returns {Promise<{ index: string, answer: string }>}
+ */
 export const callModule = (kind, json) => request(`/${kind}`, { method: "POST", body: json });
+
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+
+/**
+ * @param {unknown} error
+ * @param {string} code
+ */
+export const hasCode = (error, code) => error instanceof RequestError && error.code === code;

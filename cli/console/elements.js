@@ -1,81 +1,152 @@
 // Creates the elements of the pages. Values become text, never HTML, because others wrote them.
 
-/** Creates an element. A property `on...` is an event handler, and `null` stands for no child. */
-export function create(name, properties = {}, ...children) {
-  const element = document.createElement(name);
+/** @typedef {Node | string | null | undefined | false} Child The last three stand for no child. */
+/** @typedef {Child | Child[]} Content */
+/** @typedef {Record<string, string | number | boolean | undefined | ((event: never) => unknown)>} Properties */
+
+/** @param {Content[]} content */
+export const present = (content) =>
+  content.flat().filter((child) => typeof child === "string" || child instanceof Node);
+
+/**
+ * @template {Element} T
+ * @param {T} element
+ * @param {Properties} properties
+ * @param {Content[]} content
+ */
+function fill(element, properties, content) {
   for (const [key, value] of Object.entries(properties)) {
-    if (key.startsWith("on")) element.addEventListener(key.slice(2), value);
+    if (typeof value === "function") Object.assign(element, { [key]: value });
     else if (typeof value === "boolean") element.toggleAttribute(key, value);
-    else element.setAttribute(key, value);
+    else if (value !== undefined) element.setAttribute(key, String(value));
   }
-  element.append(...children.flat().filter((child) => child !== null));
+  element.append(...present(content));
   return element;
 }
 
-/** Creates a table. A column is `{ title, value, number, wide }`, and `value` gets a row. */
-export function table(columns, rows, empty) {
-  if (rows.length === 0) return create("p", { class: "empty" }, empty);
-  const style = ({ number, wide }) => ({ class: number ? "number" : wide ? "wide" : "" });
-  const head = columns.map((column) => create("th", { scope: "col", ...style(column) }, column.title));
-  const body = rows.map((row) =>
-    create("tr", {}, columns.map((column) => create("td", style(column), column.value(row) ?? ""))),
-  );
+/**
+ * Creates an element. A function among the properties is an event handler, such as `onclick`.
+ * @template {keyof HTMLElementTagNameMap} Name
+ * @param {Name} name
+ * @param {Properties} properties
+ * @param {Content[]} content
+ */
+export const create = (name, properties = {}, ...content) =>
+  fill(document.createElement(name), properties, content);
+
+/**
+ * @param {keyof SVGElementTagNameMap} name
+ * @param {Properties} properties
+ * @param {Content[]} content
+ */
+export const createSvg = (name, properties = {}, ...content) =>
+  fill(document.createElementNS("http://www.w3.org/2000/svg", name), properties, content);
+
+/**
+ * @template Row
+ * @typedef {object} Column
+ * @property {string} title
+ * @property {(row: Row) => Content} value
+ * @property {string} [style] Classes: `number` aligns to the right, and `wide` takes the free space.
+ */
+
+/**
+ * @template Row
+ * @param {Column<Row>[]} columns
+ * @param {Row[]} rows
+ * @param {string} empty The text if there are no rows.
+ * @param {(row: Row) => string} [key] Identifies a row of a table that changes.
+ */
+export function table(columns, rows, empty, key) {
+  if (rows.length === 0) return placeholder(empty);
+  const head = columns.map(({ title, style }) => create("th", { scope: "col", class: style }, title));
+  const body = rows.map((row) => {
+    const cells = columns.map(({ value, style }) => create("td", { class: style }, value(row)));
+    return create("tr", { "data-key": key?.(row) }, cells);
+  });
   return create("table", {}, create("thead", {}, create("tr", {}, head)), create("tbody", {}, body));
 }
 
-/** Creates a table with the fields of an object, and of the objects in it. */
-export function fields(object) {
-  const rows = [];
-  const add = (value, name) => {
-    if (value === null || value === "") return;
-    if (typeof value !== "object") return rows.push({ name, value: String(value) });
-    for (const [key, inner] of Object.entries(value)) add(inner, `${name} ${key.replaceAll("-", " ")}`);
-  };
-  add(object, "");
-  const columns = [
-    { title: "", value: ({ name }) => create("span", { class: "soft" }, name.trim()) },
-    { title: "", value: ({ value }) => value, wide: true },
-  ];
-  const result = table(columns, rows, "");
-  result.querySelector("thead")?.remove();
-  return result;
+/**
+ * Creates a list of names and values. A value that is absent has no line.
+ * @param {Record<string, Content>} values
+ */
+export function facts(values) {
+  const lines = Object.entries(values).filter(([, value]) => value);
+  const items = lines.flatMap(([name, value]) => [create("dt", {}, name), create("dd", {}, value)]);
+  return create("dl", {}, items);
 }
 
-/** Creates a line chart that begins at zero. Unknown values are `null`. */
-export function chart(values) {
-  const namespace = "http://www.w3.org/2000/svg";
-  const svg = document.createElementNS(namespace, "svg");
-  svg.setAttribute("viewBox", "0 0 100 100");
-  svg.setAttribute("preserveAspectRatio", "none");
-  svg.setAttribute("class", "chart");
-  svg.setAttribute("aria-hidden", "true");
-  const highest = Math.max(...values, Number.MIN_VALUE);
-  const points = values.map((value, index) => [
-    (100 * index) / Math.max(values.length - 1, 1),
-    value === null ? null : 97 - (94 * value) / highest,
-  ]);
-  const known = points.filter(([, y]) => y !== null);
-  const path = document.createElementNS(namespace, "path");
-  path.setAttribute("d", known.map(([x, y], index) => `${index === 0 ? "M" : "L"}${x} ${y}`).join(""));
-  svg.append(path);
-  return svg;
-}
+/**
+ * Creates a heading, with a remark or controls beside it.
+ * @param {string} title
+ * @param {Content[]} content
+ */
+export const heading = (title, ...content) =>
+  create("div", { class: "heading" }, create("h2", {}, title), ...content);
 
-/** Formats a number with narrow spaces between thousands. */
-export const count = (number) =>
-  Math.round(Number(number)).toString().replace(/\B(?=(\d{3})+$)/g, "\u202f");
+/** @param {Content[]} content */
+export const panel = (...content) => create("div", { class: "panel" }, ...content);
 
-/** Formats seconds with the two largest units, such as `3 h 12 min`. */
-export function duration(seconds) {
-  const units = [["d", 86400], ["h", 3600], ["min", 60], ["s", 1]];
-  const first = units.findIndex(([, length]) => seconds >= length);
-  if (first === -1) return "0 s";
-  const parts = units.slice(first, first + 2).map(([unit, length], index) => {
-    const rest = index === 0 ? seconds : seconds % units[first][1];
-    return [Math.floor(rest / length), unit];
-  });
-  return parts.filter(([amount]) => amount > 0).map((part) => part.join(" ")).join(" ");
-}
+/** @param {string} text */
+export const placeholder = (text) => create("p", { class: "empty" }, text);
 
-/** Shortens a hash or an id. */
+/** @param {Content[]} content */
+export const soft = (...content) => create("span", { class: "soft" }, ...content);
+
+/**
+ * Creates a line of small text, such as the second line of a cell.
+ * @param {Content[]} content
+ */
+export const detail = (...content) => create("small", {}, ...content);
+
+/** @typedef {"good" | "warning" | "bad" | "unknown"} Tone */
+
+/**
+ * @param {Tone} tone
+ * @param {string} text
+ */
+export const badge = (tone, text) => create("span", { class: `badge ${tone}` }, text);
+
+/**
+ * @param {Tone} tone
+ * @param {Content[]} content
+ */
+export const notice = (tone, ...content) => create("div", { class: `notice ${tone}` }, ...content);
+
+/** @param {string[]} lines */
+export const list = (lines) =>
+  lines.length > 0 &&
+  create(
+    "ul",
+    {},
+    lines.map((line) => create("li", {}, prose(line))),
+  );
+
+/**
+ * Shortens a hash or an id.
+ * @param {string} text
+ */
 export const short = (text) => create("code", { title: text }, text.slice(0, 8));
+
+/**
+ * Shows a message, in which text in backticks is code.
+ * @param {string} text
+ */
+export const prose = (text) =>
+  text.split(/`([^`]+)`/).map((part, index) => (index % 2 === 1 ? create("code", {}, part) : part));
+
+/**
+ * Shows a doc comment of Rust. A link becomes its text.
+ * @param {string} text
+ */
+export const docComment = (text) =>
+  prose(text.replace(/\[(`[^`]+`)\](?:\([^)]*\)|\[[^\]]*\])?|\[([^[\]]+)\]\([^)]*\)/g, "$1$2"));
+
+/**
+ * Creates a field for a search or a filter.
+ * @param {string} label
+ * @param {() => void} oninput
+ */
+export const searchField = (label, oninput) =>
+  create("input", { type: "search", "aria-label": label, placeholder: label, spellcheck: "false", oninput });

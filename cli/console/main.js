@@ -1,79 +1,108 @@
-// Shows the page that the address names, and refreshes it.
+// Shows the verdict and the page that the address names, and refreshes them.
 
-import { getFromNode, getStatus } from "/api.js";
-import { create } from "/elements.js";
-import { Load } from "/load.js";
-import { pages } from "/pages.js";
+import { messageOf } from "./api.js";
+import { Cluster } from "./cluster.js";
+import { create, prose } from "./elements.js";
+import { openCall } from "./pages/call.js";
+import { openData } from "./pages/data.js";
+import { openLimits } from "./pages/limits.js";
+import { openLogs } from "./pages/logs.js";
+import { openModules } from "./pages/modules.js";
+import { openOverview } from "./pages/overview.js";
+import { openSessions } from "./pages/sessions.js";
+import { Recorder } from "./recorder.js";
+import { update } from "./update.js";
+import { verdictOf, verdictView } from "./verdict.js";
 
-const REFRESH_MS = 2000;
+const CHECK_PAUSE_MS = 2000;
 
-const main = document.querySelector("main");
-const navigation = document.querySelector("nav");
-const verdict = document.querySelector("#verdict");
-const problem = document.querySelector("#problem");
+/** Each page fills an element when it opens, and returns a function that refreshes it. */
+const PAGES = [
+  { name: "cluster", title: "Cluster", open: openOverview },
+  { name: "data", title: "Data", open: openData },
+  { name: "modules", title: "Modules", open: openModules },
+  { name: "sessions", title: "Sessions", open: openSessions },
+  { name: "logs", title: "Logs", open: openLogs },
+  { name: "call", title: "Call", open: openCall },
+  { name: "limits", title: "Limits", open: openLimits },
+];
+/** For the title, which is all that a tab in the background shows. */
+const ALARMS = { good: "", warning: "Unhealthy – ", bad: "No leader – ", unknown: "No contact – " };
 
-/** The cluster as of the last refresh. A node that does not answer has no status. */
-const cluster = { leader: null, nodes: [], load: new Load() };
-/** Refreshes the open page. */
-let refreshPage = () => {};
+/** @param {string} selector */
+const find = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));
 
-/** Shows the verdict of `quorate cluster status` at the top of each page. */
-function showVerdict({ healthy, problems, notes }) {
-  const lines = [...problems, ...notes].map((text) => create("li", {}, text));
-  verdict.className = healthy ? "healthy" : "problem";
-  verdict.replaceChildren(
-    create("strong", { class: healthy ? "good" : "bad" }, healthy ? "The cluster is healthy" : "The cluster is unhealthy"),
-    create("ul", {}, lines),
+const cluster = new Cluster();
+const recorder = new Recorder();
+let page = PAGES[0];
+let refreshPage = async () => {};
+
+/**
+ * Returns a function that starts `work`, unless it still runs.
+ * @param {() => Promise<void>} work
+ */
+function oneAtATime(work) {
+  /** @type {Promise<void> | null} */
+  let running = null;
+  return () => {
+    running ??= work().finally(() => {
+      running = null;
+    });
+    return running;
+  };
+}
+
+function showVerdict() {
+  const verdict = verdictOf(cluster);
+  recorder.observe(cluster);
+  update(find("#verdict"), verdictView(verdict, cluster.checkedAt));
+  update(find("#cluster"), cluster.name);
+  const alarm = cluster.checkedAt === null ? "" : ALARMS[verdict.tone];
+  document.title = `${alarm}${page.title} – Quorate ${cluster.name}`;
+}
+
+function openPage() {
+  page = PAGES.find(({ name }) => `#${name}` === location.hash) ?? PAGES[0];
+  const links = PAGES.map(({ name, title }) =>
+    create("a", { href: `#${name}`, "aria-current": name === page.name ? "page" : undefined }, title),
   );
+  update(find("nav"), links);
+  const [main, problem] = [create("main"), find("#problem")];
+  find("main").replaceWith(main);
+  problem.hidden = true;
+  const refresh = page.open(main, cluster, recorder);
+  refreshPage = oneAtATime(async () => {
+    if (document.hidden || (cluster.checkedAt === null && cluster.failure === null)) return;
+    const failure = await refresh().then(() => null, messageOf);
+    // The user may have opened another page meanwhile.
+    if (!main.isConnected) return;
+    problem.hidden = failure === null;
+    update(problem, failure !== null && prose(`This page is not up to date: ${failure}`));
+  });
+  showVerdict();
+  refreshPage();
 }
 
-async function refreshCluster() {
-  const report = await getStatus().catch((error) => ({ healthy: false, problems: [error.message], notes: [], nodes: [] }));
-  const leader = report.leader ?? null;
-  const nodes = report.nodes.map((node) => ({ id: node["node-id"], problems: node.problems, status: node.error ? null : node }));
-  Object.assign(cluster, { leader, nodes });
-  showVerdict(report);
-  const name = nodes.find((node) => node.status)?.status["cluster-name"] ?? "";
-  document.querySelector("#cluster").textContent = name;
-  const metrics = leader === null ? null : await getFromNode(leader, "/metrics").catch(() => null);
-  if (metrics !== null) cluster.load.add(leader, metrics);
-}
-
-/** Shows an error above the page, or hides it. */
-function report(error) {
-  problem.hidden = !error;
-  problem.textContent = error?.message ?? "";
-}
-
-async function refresh() {
-  try {
-    await refreshCluster();
-    await refreshPage();
-    report(null);
-  } catch (error) {
-    report(error);
-  }
-}
-
-async function openPage() {
-  const name = location.hash.slice(1);
-  const open = pages.find((page) => page.name === name) ?? pages[0];
-  for (const link of navigation.children) {
-    if (link.hash === `#${open.name}`) link.setAttribute("aria-current", "page");
-    else link.removeAttribute("aria-current");
-  }
-  document.title = `${open.title} – Quorate`;
-  refreshPage = () => {};
-  main.replaceChildren();
-  const opened = open.open(main, cluster);
-  refreshPage = opened;
-  await refresh();
-}
-
-navigation.append(...pages.map(({ name, title }) => create("a", { href: `#${name}` }, title)));
 addEventListener("hashchange", openPage);
-await openPage();
+document.addEventListener("visibilitychange", showVerdict);
+openPage();
+
+const measure = oneAtATime(() => recorder.measure(cluster));
+
+// A report also expires while a check hangs.
+setInterval(() => {
+  showVerdict();
+  if (cluster.report || cluster.checkedAt === null) return;
+  measure();
+  refreshPage();
+}, 1000);
+
+// The next check waits neither for the metrics nor for the page, because their node may be silent.
 for (;;) {
-  await new Promise((resolve) => setTimeout(resolve, REFRESH_MS));
-  if (!document.hidden) await refresh();
+  await cluster.check();
+  showVerdict();
+  const measured = measure();
+  if (page.open === openOverview) measured.then(() => refreshPage());
+  refreshPage();
+  await new Promise((resolve) => setTimeout(resolve, CHECK_PAUSE_MS));
 }

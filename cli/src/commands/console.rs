@@ -4,6 +4,8 @@
 //! the nodes. Other users of this computer can connect, too. So the address of the page has a secret, and
 //! the page sends it with each request.
 
+mod files;
+
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -34,6 +36,7 @@ use crate::client::http::RequestError;
 use crate::client::session::Session;
 use crate::client::topology::discover;
 use crate::commands::cluster::status::ClusterReport;
+use crate::commands::module::dry_run;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::local_node::runtime::driver;
@@ -49,19 +52,6 @@ const BODY_BYTES_MAX: usize = 64 << 20;
 const NODE_TIME_MAX: Duration = Duration::from_secs(60);
 /// Time for the status of all nodes. Meanwhile the page shows the previous one.
 const STATUS_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// The page, as paths with their types and contents.
-const FILES: [(&str, &str, &str); 9] = [
-    ("/", "text/html", include_str!("../../console/index.html")),
-    ("/icon.svg", "image/svg+xml", include_str!("../../console/icon.svg")),
-    ("/style.css", "text/css", include_str!("../../console/style.css")),
-    ("/main.js", "text/javascript", include_str!("../../console/main.js")),
-    ("/api.js", "text/javascript", include_str!("../../console/api.js")),
-    ("/elements.js", "text/javascript", include_str!("../../console/elements.js")),
-    ("/form.js", "text/javascript", include_str!("../../console/form.js")),
-    ("/load.js", "text/javascript", include_str!("../../console/load.js")),
-    ("/pages.js", "text/javascript", include_str!("../../console/pages.js")),
-];
 
 /// `quorate dev` uses this port, too.
 const DEFAULT_PORT: u16 = 7451;
@@ -145,7 +135,7 @@ impl Console<'_> {
             return Err(CliError::new(Exit::REFUSED, Slug::NotAllowed, text));
         }
         let uri = request.uri();
-        if let Some((_, content_type, text)) = FILES.iter().find(|(name, ..)| *name == uri.path()) {
+        if let Some((content_type, text)) = files::find(uri.path()) {
             return Ok((StatusCode::OK, content_type, Bytes::from_static(text.as_bytes())));
         }
         if !has_secret(request.headers(), &self.secret) {
@@ -161,6 +151,7 @@ impl Console<'_> {
         }
         let answer = match &*path {
             "/status" => self.status().await?,
+            "/dry-run-problem" => dry_run_problem(&body)?,
             "/command" => self.call(&body, CallKind::Command).await?,
             "/query" => self.call(&body, CallKind::Query).await?,
             _ => return Err(CliError::input(format!("there is no {path}"))),
@@ -213,6 +204,13 @@ impl Console<'_> {
         let (index, answer) = session.run(kind, payload, true, deadline).await?;
         Ok(json!({ "index": index.to_string(), "answer": answer.text() }))
     }
+}
+
+/// Returns the error of `quorate module deploy --dry-run` for this report, or null.
+fn dry_run_problem(report: &[u8]) -> Result<serde_json::Value> {
+    let report = serde_json::from_slice(report)
+        .map_err(|error| CliError::input(format!("this is no report of a dry run: {error}")))?;
+    Ok(json!(dry_run::problem(&report).map(|error| error.message())))
 }
 
 fn has_secret(headers: &HeaderMap, secret: &str) -> bool {

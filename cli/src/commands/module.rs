@@ -3,7 +3,7 @@
 mod build;
 mod check;
 mod deploy;
-mod dry_run;
+pub(crate) mod dry_run;
 mod inspect;
 mod list;
 mod logs;

@@ -52,7 +52,7 @@ pub(super) async fn run(
 
 /// Returns an error if the activation would fail, make data unreadable, or change answers to clients.
 /// An incomplete check of the data is an error too.
-fn problem(report: &DryRunReport) -> Option<CliError> {
+pub(crate) fn problem(report: &DryRunReport) -> Option<CliError> {
     let migration = report.migration.as_ref();
     if let Some(failed) = migration
         && let MigrationOutcome::Failed(slug) = &failed.outcome

@@ -1,90 +1,309 @@
-// Opens each page of the console, and uses it: node browser.js ADDRESS MODULE [FOLDER]
-// With a folder, it also takes pictures of the pages, in both colour schemes and on a phone.
+// Uses the console in Chromium: node browser.js SCENARIO SETTING. console.rs starts it.
+// If QUORATE_PICTURES names a directory, it also takes pictures in both colour schemes and on a phone.
 
 const assert = require("node:assert");
+const fs = require("node:fs");
+const path = require("node:path");
+const readline = require("node:readline");
 const { chromium } = require("playwright-core");
 
-const [address, file, folder] = process.argv.slice(2);
-const PAGES = ["cluster", "modules", "sessions", "logs", "call"];
+const { address, consoleProcess, http, module: moduleFile } = JSON.parse(process.argv[3]);
+const answers = readline.createInterface({ input: process.stdin });
+const MARKUP = "<img src=x onerror=alert(1)>";
+const COMPILED = { timeout: 300_000 };
 
-async function usePages(page) {
-  const open = (name) => page.getByRole("link", { name, exact: true }).click();
-  const row = (text) => page.getByRole("row").filter({ hasText: text });
+/** Lets console.rs do something to the cluster. */
+function cluster(...words) {
+  console.log(JSON.stringify(words));
+  return new Promise((resolve) => answers.once("line", resolve));
+}
 
-  await page.goto(address);
-  await row("leader").waitFor();
-  await page.getByText("The cluster is healthy").waitFor();
-  assert.equal(await row("no problem").count(), 3);
+function helpers(page) {
+  return {
+    open: (name) => page.getByRole("link", { name, exact: true }).click(),
+    press: (name, within = page) => within.getByRole("button", { name, exact: true }).click(),
+    row: (text) => page.getByRole("row").filter({ hasText: text }),
+    node: (id) => page.getByRole("row").filter({ hasText: `node-${id}` }),
+    see: (text, options) => page.getByText(text).first().waitFor(options),
+    verdict: (text) => page.getByRole("region", { name: "Health" }).filter({ hasText: text }).waitFor(),
+    dialog: page.getByRole("dialog"),
+  };
+}
 
+async function picture(page, name) {
+  const directory = process.env.QUORATE_PICTURES;
+  if (!directory) return;
+  for (const [look, colorScheme, width] of [
+    ["phone", "light", 390],
+    ["dark", "dark", 1280],
+    ["light", "light", 1280],
+  ]) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize({ width, height: 720 });
+    await page.screenshot({ path: `${directory}/${name}-${look}.png`, fullPage: true });
+  }
+}
+
+async function useCluster(page) {
+  const { press, row, node, see, verdict, dialog } = helpers(page);
+  await verdict(/The cluster is healthy.*survives the loss of 1 voter/);
+  for (const id of [1, 2, 3]) {
+    await node(id).filter({ hasText: /127\.0\.0\.1:\d+raft :\d+, admin :\d+\d\.\d.* used.* free/ }).waitFor();
+  }
+  await cluster("quorate", "cluster", "lead", "1");
+  await node(1).filter({ hasText: "leader" }).waitFor();
+  await press("Lead", node(2));
+  await press("Move the leader", dialog);
+  await row(/Node 2 leads in term/).first().waitFor();
+  await press("Drain", node(3));
+  await press("Drain", dialog);
+  await verdict("node 3: drained");
+  await press("End drain", node(3));
+  await press("End the drain", dialog);
+  await page.getByText("node 3: drained").waitFor({ state: "detached" });
+
+  // Calls over HTTP count in the charts, which have a unit and a time axis.
+  const latency = page.getByRole("figure", { name: "Latency of commands" });
+  for (let number = 0; !/median \d/.test(await latency.textContent()); number += 1) {
+    assert.ok(number < 500, "the chart shows no latency");
+    await fetch(`http://${http}/v1/call/delete`, post({ key: "nothing" }));
+    await page.waitForTimeout(100);
+  }
+  assert.match(await latency.textContent(), /Latency of commands ms.*\d\d:\d\d/);
+  await picture(page, "cluster");
+  await page.reload();
+  await see(/Node 2 leads in term/);
+}
+
+const post = (body) => ({ method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(body) });
+
+async function useCall(page) {
+  const { open, press, see } = helpers(page);
   await open("Call");
   await page.getByRole("radio", { name: "Command" }).check();
   await page.getByLabel("command", { exact: true }).selectOption("set");
-  await page.getByText('Returns "done"').waitFor();
+  await see('Returns "done"');
   await page.getByRole("textbox", { name: /^key / }).fill("a");
-  await page.getByRole("textbox", { name: /^value / }).fill("<b>1</b>");
-  await page.getByRole("button", { name: "Send" }).click();
-  await page.getByText('"done"', { exact: true }).waitFor();
+  await page.getByRole("textbox", { name: /^value / }).fill(MARKUP);
+  await press("Send");
+  await see("at log entry");
+
+  // Only the module knows the order of these fields, because all are optional.
   await page.getByRole("radio", { name: "Query" }).check();
-  await page.getByLabel("JSON").fill('{"get":{"key":"a"}}');
-  await page.getByRole("button", { name: "Send" }).click();
-  await page.getByText('{"value":"<b>1</b>"}').waitFor();
-  await page.getByLabel("JSON").fill("{");
-  await page.getByRole("button", { name: "Send" }).click();
+  await page.getByLabel("query", { exact: true }).selectOption("range");
+  await see("up to RANGE_ENTRIES_MAX.");
+  const labels = await page.locator(".fields label").allTextContents();
+  assert.deepEqual(labels.map((label) => label.split(" ")[0]), ["start", "end", "limit"]);
+  const lefts = await page.locator(".fields input").evaluateAll((all) => all.map((it) => it.offsetLeft));
+  assert.equal(new Set(lefts).size, 1);
+  await page.getByRole("textbox", { name: /^limit / }).fill("5");
+  await page.keyboard.press("Enter");
+  await see("quorate query '{\"range\":{\"limit\":5}}'");
+  const range = { entries: [{ key: "a", value: MARKUP }], more: false };
+  assert.equal(await page.locator("pre").first().textContent(), JSON.stringify({ range }, null, 2));
+  await picture(page, "call");
+
+  // A mistake in a field must not send the text from before it.
+  await page.getByRole("textbox", { name: /^limit / }).fill("5x");
+  await press("Send");
   await page.getByRole("alert").filter({ hasText: "this is not JSON" }).waitFor();
 
-  await open("Modules");
-  await page.getByLabel("Module").setInputFiles(file);
-  await page.getByRole("button", { name: "Try it out" }).click();
-  await row("transition").waitFor({ timeout: 300_000 });
-  for (const name of ["Deploy", "Roll back"]) {
-    await page.getByRole("button", { name }).click();
-    await row("outcome").filter({ hasText: "activated" }).waitFor({ timeout: 300_000 });
-    await open("Cluster");
-    await open("Modules");
-  }
-  // The first module, the new one, and the first one again.
-  await page.getByRole("row").nth(3).waitFor();
-
-  await open("Sessions");
-  await page.getByText("No client has a session.").waitFor();
-  await open("Logs");
-  await page.getByText("What the module logged").waitFor();
+  const indented = await page.evaluate(async (text) => (await import("/format.js")).indented(text),
+    '{"b":18446744073709551615,"1":[],"a":"{\\",:"}');
+  assert.equal(indented, '{\n  "b": 18446744073709551615,\n  "1": [],\n  "a": "{\\",:"\n}');
 }
 
-async function takePictures(browser) {
-  for (const [name, options] of [
-    ["light", { colorScheme: "light" }],
-    ["dark", { colorScheme: "dark" }],
-    ["phone", { viewport: { width: 390, height: 844 } }],
-  ]) {
-    const page = await browser.newPage(options);
-    for (const open of PAGES) {
-      await page.goto(`${address}#${open}`);
-      await page.reload();
-      await page.waitForTimeout(open === "cluster" ? 9000 : 1500);
-      await page.screenshot({ path: `${folder}/${open}-${name}.png`, fullPage: true });
-    }
-    await page.close();
+async function useData(page) {
+  const { open, press, row, see, dialog } = helpers(page);
+  const long = JSON.stringify({ text: "x".repeat(300), end: true });
+  for (let number = 100; number < 210; number += 1) {
+    const body = { key: `user/${number}`, value: number === 209 ? long : `{"number":${number}}` };
+    assert.ok((await fetch(`http://${http}/v1/call/set`, post(body))).ok);
   }
+  await open("Data");
+  await press("values 111");
+  await row(MARKUP).waitFor();
+  await press("Next page");
+  await row("user/209").waitFor();
+  await picture(page, "data");
+  await press("Open", row("user/209"));
+  assert.equal(await dialog.locator("pre").textContent(), JSON.stringify(JSON.parse(long), null, 2));
+  await press("Close", dialog);
+  await press("Previous page");
+  await row("user/100").waitFor();
+  await page.getByRole("searchbox").fill("user/20");
+  await page.keyboard.press("Enter");
+  await row("user/200").waitFor();
+  assert.equal(await row("user/").count(), 10);
+  await page.getByRole("searchbox").fill("a&b #");
+  await press("Read");
+  await see("No key matches.");
+}
+
+async function useModules(page) {
+  const { open, press, row, see, dialog } = helpers(page);
+  const code = fs.readFileSync(moduleFile);
+  const choose = (buffer) =>
+    page.getByLabel("Module").setInputFiles({ name: "kv.wasm", mimeType: "application/wasm", buffer });
+  await open("Modules");
+  const first = await row("active").locator("code").textContent();
+
+  // This version has another message for a key that is too long.
+  await fetch(`http://${http}/v1/query/get`, post({ key: MARKUP.repeat(10) }));
+  await choose(Buffer.from(code.toString("latin1").replaceAll(" are allowed", " are welcome"), "latin1"));
+  await press("Dry run");
+  await see(/^The dry run /, COMPILED);
+  await see("The dry run has failed");
+  await see(/The new module gives .* different answer/);
+  assert.deepEqual(await row(MARKUP).locator("del, ins").allTextContents(), ["allowed", "welcome"]);
+  await picture(page, "dry-run");
+
+  // The same module with an empty custom section counts as another version.
+  await choose(Buffer.concat([code, Buffer.from("\0\x05\x04test")]));
+  await press("Dry run");
+  await see(/The dry run (has passed|found no problem)/, COMPILED);
+  await press("Deploy");
+  await dialog.waitFor(COMPILED);
+  await press("Deploy", dialog);
+  await see("is active, as of log entry", COMPILED);
+
+  const question = page.getByRole("dialog", { name: `Roll back to kv 0.1.0 (${first})?` });
+  await press("Roll back");
+  await question.waitFor(COMPILED);
+  await picture(page, "rollback");
+  await press("Cancel", question);
+  await see("Nothing was changed.");
+  await press("Return to it");
+  await press("Roll back", question);
+  await see(`kv 0.1.0 (${first}) is active`, COMPILED);
+  await row(first).nth(1).waitFor();
+}
+
+async function useSessions(page) {
+  const { open, press, row, see, dialog } = helpers(page);
+  await open("Sessions");
+  await see("No client has a session.");
+  await cluster("quorate", "session", "new", "--capability", "role=billing", "--capability", "zone=b");
+  await cluster("quorate", "session", "new", "--capability", `role=${MARKUP}`);
+  await row(`role=${MARKUP}`).waitFor();
+  await picture(page, "sessions");
+  await page.getByRole("searchbox").fill("BILL zone");
+  await row(MARKUP).waitFor({ state: "detached" });
+  await press("Close", row("role=billing"));
+  await press("Close the session", dialog.filter({ hasText: "role=billing" }));
+  await see("No session matches.");
+}
+
+async function pages(page) {
+  const { open, row } = helpers(page);
+  for (const use of [useCluster, useCall, useData, useModules, useSessions]) await use(page);
+  await open("Limits");
+  await row(/memory-max64 MiB/).waitFor();
+  await picture(page, "limits");
+}
+
+async function useLogs(page) {
+  const { open, press, row, see } = helpers(page);
+  // The command of this module is a struct, and no enum.
+  await open("Call");
+  await page.getByRole("radio", { name: "Command" }).check();
+  await page.getByRole("textbox", { name: /^number / }).fill("1");
+  await page.getByRole("textbox", { name: /^action / }).fill('"trap"');
+  await press("Send");
+  await page.getByRole("alert").filter({ hasText: "trap" }).waitFor();
+
+  await open("Logs");
+  const panic = row(/^\d{4}-\d\d-\d\d [\d:.]+\d:\d+1, 2, 3.*as the command askedat .*lib\.rs:\d+/);
+  await panic.waitFor();
+  await page.getByText("Backtrace:", { exact: true }).click();
+  const functions = await page.locator(".backtrace li").allTextContents();
+  assert.ok(functions.length > 1 && functions.every((name) => !name.startsWith("_ZN")), functions.join());
+  await picture(page, "logs");
+  await page.getByRole("searchbox").fill("COMMAND ASKED");
+  await row("Backtrace").waitFor({ state: "detached" });
+  assert.equal(await panic.count(), 1);
+  await page.getByRole("searchbox").fill("nothing has this");
+  await see("No line matches.");
+}
+
+async function incident(page) {
+  const { open, row, node, see, verdict } = helpers(page);
+  await useLogs(page);
+  await cluster("quorate", "cluster", "lead", "1");
+  await open("Cluster");
+  await verdict("The cluster is healthy");
+
+  // A request of the open page hangs at the silent leader. The verdict must not wait for it.
+  await open("Sessions");
+  await cluster("pause", "1");
+  await verdict("node 1 does not answer");
+  await cluster("resume", "1");
+  await verdict("The cluster is healthy");
+
+  await cluster("kill", "3");
+  await verdict(/The cluster is unhealthy.*2 of 3 voters\. The next failure stops the cluster/);
+  await open("Logs");
+  await see("no answer from node 3");
+  await open("Cluster");
+  await node(3).filter({ hasText: /no answer.*last seen.*127\.0\.0\.1/ }).waitFor();
+  await row("Node 3: no answer").waitFor();
+  await picture(page, "one-dead");
+
+  await cluster("kill", "2");
+  await verdict(/No leader answers.*no majority/s);
+  await node(1).filter({ hasText: "no leader" }).waitFor();
+  assert.match(await page.title(), /^No leader/);
+  assert.equal(await page.locator(".badge.good").count(), 0);
+  await picture(page, "no-majority");
+  await open("Data");
+  await see("No leader has confirmed this data.");
+  await picture(page, "no-majority-data");
+  await open("Modules");
+  await row("probe").waitFor();
+  await open("Cluster");
+
+  await cluster("kill", "1");
+  await verdict("The health is unknown");
+  for (const id of ["1", "2", "3"]) await cluster("restart", id);
+  await verdict("The cluster is healthy");
+  await row("Node 3 has restarted").waitFor();
+
+  for (const [signal, reason] of [
+    ["SIGSTOP", "takes longer than usual"],
+    ["SIGKILL", "quorate console does not answer"],
+  ]) {
+    process.kill(consoleProcess, signal);
+    await verdict(new RegExp(`The health is unknown.*${reason}`));
+    await node(1).filter({ hasText: "unknown" }).waitFor();
+    assert.equal(await page.locator(".badge.good").count(), 0);
+  }
+  await picture(page, "no-contact");
 }
 
 (async () => {
-  const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
+  const places = process.env.PATH.split(path.delimiter).map((directory) => path.join(directory, "chromium"));
+  const browser = await chromium.launch({ executablePath: places.find(fs.existsSync) });
   try {
     const page = await browser.newPage();
+    page.setDefaultTimeout(90_000);
     const problems = [];
-    page.on("dialog", (dialog) => dialog.accept());
+    page.on("dialog", (dialog) => problems.push(`dialog ${dialog.message()}`));
     page.on("pageerror", (error) => problems.push(error.message));
     page.on("console", (message) => message.type() === "error" && problems.push(message.text()));
     const { origin } = new URL(address);
     page.on("request", (request) => {
-      if (!request.url().startsWith(origin)) problems.push(`request to ${request.url()}`);
+      const isOwn = request.url().startsWith(origin) && request.url() !== `${origin}/x`;
+      if (!isOwn) problems.push(`request to ${request.url()}`);
     });
-    await usePages(page);
+    await page.goto(address);
+    await { pages, incident }[process.argv[2]](page).catch(async (error) => {
+      console.error(problems, await page.locator("body").innerText());
+      throw error;
+    });
     // Refused requests appear as errors, too.
     assert.deepEqual(problems.filter((text) => !text.startsWith("Failed to load resource")), []);
-    if (folder) await takePictures(browser);
   } finally {
     await browser.close();
+    answers.close();
   }
 })();

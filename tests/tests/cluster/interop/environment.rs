@@ -72,6 +72,12 @@ impl Environment {
         Self::node_with("node-typescript-5", "require('typescript')", "typescript@5")
     }
 
+    /// Installs Biome, which lints JavaScript.
+    pub(crate) fn biome() -> Result<Self> {
+        let check = "require.resolve('@biomejs/biome/bin/biome')";
+        Self::node_with("node-biome-2.6", check, "@biomejs/biome@2.6")
+    }
+
     /// Installs Playwright for Node.js. Chromium must be installed already.
     pub(crate) fn browser() -> Result<Self> {
         process::read(Command::new("chromium").arg("--version"))?;

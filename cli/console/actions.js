@@ -1,0 +1,75 @@
+// Buttons that do something, and dialogs.
+
+/** @import { Content, Properties } from "./elements.js" */
+import { messageOf } from "./api.js";
+import { create } from "./elements.js";
+
+/**
+ * Shows the error of an action.
+ * @param {Element} output
+ * @param {unknown} error
+ */
+export function showError(output, error) {
+  output.replaceChildren(create("p", { class: "notice bad", role: "alert" }, messageOf(error)));
+}
+
+/**
+ * Creates a button that cannot be pressed again while its work runs. Errors appear in `output`.
+ * @param {string} title
+ * @param {Element} output
+ * @param {() => Promise<unknown>} work
+ * @param {Properties} properties
+ */
+export function button(title, output, work, properties = {}) {
+  /** @param {Event & { currentTarget: Element }} event */
+  const run = async (event) => {
+    const element = event.currentTarget;
+    event.preventDefault();
+    if (element.ariaBusy) return;
+    element.ariaBusy = "true";
+    await work().catch((error) => showError(output, error));
+    element.ariaBusy = null;
+  };
+  return create("button", { type: "button", onclick: run, ...properties }, title);
+}
+
+/**
+ * Returns true if the user agrees. Unlike `confirm`, this does not stop the refresh of the verdict.
+ * @param {string} question
+ * @param {string} action The title of the button that agrees.
+ * @param {Content[]} content
+ * @returns {Promise<boolean>}
+ */
+export async function ask(question, action, ...content) {
+  const buttons = create(
+    "form",
+    { method: "dialog", class: "buttons" },
+    create("button", { autofocus: true }, "Cancel"),
+    create("button", { value: "yes", class: "main" }, action),
+  );
+  return (await showDialog(question, {}, ...content, buttons)) === "yes";
+}
+
+/**
+ * Shows a dialog until the user closes it, and returns the value of the button.
+ * @param {string} title
+ * @param {Properties} properties
+ * @param {Content[]} content
+ * @returns {Promise<string>}
+ */
+export function showDialog(title, properties, ...content) {
+  const dialog = create(
+    "dialog",
+    { "aria-label": title, ...properties },
+    create("h2", {}, title),
+    ...content,
+  );
+  document.body.append(dialog);
+  dialog.showModal();
+  return new Promise((resolve) => {
+    dialog.onclose = () => {
+      dialog.remove();
+      resolve(dialog.returnValue);
+    };
+  });
+}

@@ -1,0 +1,138 @@
+// What the console knows about the cluster, and for how long it may believe that.
+
+/** @import { Tone } from "./elements.js" */
+/** @import { Member, Report, Status } from "./types.js" */
+import { getStatus, messageOf } from "./api.js";
+
+/** A report says nothing after this time. Bad news last longer, because silent nodes delay the next one. */
+const HEALTHY_MS_MAX = 6000;
+const UNHEALTHY_MS_MAX = 15_000;
+
+/**
+ * @typedef {object} ClusterNode
+ * @property {string} id
+ * @property {string} key Differs even if nodes of two clusters have the same id.
+ * @property {Status | null} status Null unless the node has just answered.
+ * @property {{ status: Status, time: number }} [last] Its newest answer, however old.
+ * @property {Member} [member]
+ * @property {string[]} problems
+ * @property {string} state A few words, such as `leader` or `no answer`.
+ * @property {Tone} tone
+ */
+
+export class Cluster {
+  /** @type {Report | null} */
+  #report = null;
+  /** @type {ClusterNode[]} */
+  #nodes = [];
+  /** @type {string | null} The reason why the last check gave no report. */
+  failure = null;
+  /** @type {number | null} The time of the last report. Unlike `performance.now`, it counts a suspend. */
+  checkedAt = null;
+  name = "";
+
+  async check() {
+    try {
+      const report = await getStatus();
+      this.#nodes = nodesOf(report, this.#nodes);
+      [this.#report, this.failure, this.checkedAt] = [report, null, Date.now()];
+      this.name = this.#nodes.find((node) => node.status)?.status?.["cluster-name"] ?? this.name;
+    } catch (error) {
+      [this.#report, this.failure] = [null, messageOf(error)];
+    }
+  }
+
+  /** Null if the last check has failed, or is too old. */
+  get report() {
+    const age = Math.abs(Date.now() - (this.checkedAt ?? 0));
+    return age <= (this.#report?.healthy ? HEALTHY_MS_MAX : UNHEALTHY_MS_MAX) ? this.#report : null;
+  }
+
+  /** @returns {ClusterNode[]} */
+  get nodes() {
+    if (this.report) return this.#nodes;
+    return this.#nodes.map((node) => ({
+      ...node,
+      status: null,
+      problems: [],
+      state: "unknown",
+      tone: "unknown",
+    }));
+  }
+
+  get leader() {
+    const id = this.report?.leader;
+    return this.nodes.find((node) => node.id === id && node.status?.role === "leader")?.status ?? null;
+  }
+
+  /** The status of the leader, or else of the node with the newest data. */
+  get newest() {
+    const statuses = this.nodes.flatMap((node) => node.status ?? []);
+    statuses.sort((a, b) => Number(b["applied-index"]) - Number(a["applied-index"]));
+    return this.leader ?? statuses.at(0) ?? null;
+  }
+
+  /**
+   * Returns the number of committed entries that a node has not applied. Without a leader, nobody knows it.
+   * @param {Status} status
+   */
+  behind(status) {
+    if (!this.leader) return null;
+    const committed = this.nodes.map((node) => Number(node.status?.["committed-index"] ?? 0));
+    return Math.max(Math.max(...committed) - Number(status["applied-index"]), 0);
+  }
+
+  /** Returns the id of the node that takes changes, or fails. */
+  leaderId() {
+    if (!this.leader) throw new Error("this needs a leader, and the console knows none at the moment");
+    return this.leader["node-id"];
+  }
+
+  /** Returns the id of the best node to read from, or fails. */
+  readerId() {
+    if (!this.newest) throw new Error("no node answers");
+    return this.newest["node-id"];
+  }
+}
+
+/**
+ * @param {Report} report
+ * @param {ClusterNode[]} before
+ * @returns {ClusterNode[]}
+ */
+function nodesOf(report, before) {
+  const members = report.nodes.flatMap((node) => ("error" in node ? [] : node.members));
+  return report.nodes.map((node, index) => {
+    const id = node["node-id"];
+    const key = `${id}/${report.nodes.slice(0, index).filter((other) => other["node-id"] === id).length}`;
+    const old = before.find((other) => other.key === key);
+    const status = "error" in node ? null : node;
+    const member = [...(status?.members ?? []), ...members].find((other) => other.id === id) ?? old?.member;
+    const last = status ? { status, time: Date.now() } : old?.last;
+    return {
+      id,
+      key,
+      status,
+      last,
+      member,
+      problems: node.problems,
+      ...stateOf(status, node.problems, report),
+    };
+  });
+}
+
+/**
+ * @param {Status | null} status
+ * @param {string[]} problems
+ * @param {Report} report
+ * @returns {{ state: string, tone: Tone }}
+ */
+function stateOf(status, problems, report) {
+  if (!status) return { state: "no answer", tone: "bad" };
+  if (status.role === "stopped") return { state: "not started", tone: "bad" };
+  // A node keeps its role without a majority, and one of an older release does not even notice that.
+  if (report.leader === undefined) return { state: "no leader", tone: "bad" };
+  const isOldLeader = status.role === "leader" && status["node-id"] !== report.leader;
+  if (status.leader === null || isOldLeader) return { state: "cut off", tone: "bad" };
+  return { state: status.role, tone: problems.length > 0 ? "warning" : "good" };
+}

@@ -1,0 +1,68 @@
+// Reads the text of `/metrics`, and computes rates and quantiles.
+
+/** @typedef {{ name: string, labels: Record<string, string>, value: number }} Series */
+/** @typedef {Map<string, Series>} Metrics By name and labels. */
+
+/**
+ * @param {string} text
+ * @returns {Metrics}
+ */
+export function parse(text) {
+  const metrics = new Map();
+  for (const [, id, name, inner, value] of text.matchAll(/^((\w+)(?:\{(.*)\})?) (\S+)$/gm)) {
+    const labels = [...(inner ?? "").matchAll(/(\w+)="([^"]*)"/g)].map((label) => label.slice(1));
+    metrics.set(id, { name, labels: Object.fromEntries(labels), value: Number(value) });
+  }
+  return metrics;
+}
+
+/**
+ * Returns the growth of each counter per second. A counter with labels appears with its first event.
+ * @param {Metrics} now
+ * @param {Metrics} before Of the same process.
+ * @param {number} seconds
+ * @returns {Series[]}
+ */
+export const rates = (now, before, seconds) =>
+  [...now].map(([id, series]) => ({
+    ...series,
+    value: Math.max(series.value - (before.get(id)?.value ?? 0), 0) / seconds,
+  }));
+
+/** @typedef {(labels: Record<string, string>) => boolean} Filter */
+
+/**
+ * Adds up the series of a metric. Returns null if there are none.
+ * @param {Iterable<Series>} all
+ * @param {string} name
+ * @param {Filter} filter
+ */
+export function sum(all, name, filter = () => true) {
+  const chosen = [...all].filter((series) => series.name === name && filter(series.labels));
+  return chosen.length === 0 ? null : chosen.reduce((total, series) => total + series.value, 0);
+}
+
+/**
+ * Estimates the milliseconds below which a share of the events stayed. Returns null without events.
+ * @param {number} share
+ * @param {Series[]} all
+ * @param {string} name A histogram of seconds.
+ * @param {Filter} filter
+ */
+export function quantile(share, all, name, filter = () => true) {
+  /** @type {Map<number, number>} */
+  const buckets = new Map();
+  for (const { labels, value } of all.filter((it) => it.name === `${name}_bucket` && filter(it.labels))) {
+    const limit = labels.le === "+Inf" ? Infinity : 1000 * Number(labels.le);
+    buckets.set(limit, (buckets.get(limit) ?? 0) + value);
+  }
+  const rank = share * (buckets.get(Infinity) ?? 0);
+  if (rank === 0) return null;
+  let [lower, below] = [0, 0];
+  for (const [limit, events] of [...buckets].sort(([a], [b]) => a - b)) {
+    if (limit === Infinity) break;
+    if (events >= rank) return lower + ((limit - lower) * (rank - below)) / (events - below);
+    [lower, below] = [limit, events];
+  }
+  return lower;
+}

@@ -1,0 +1,139 @@
+// The report of a dry run: a verdict, the answers that differ, and what was tried.
+
+/** @import { DataCheck, Difference, DryRun, Migration, Replay } from "../types.js" */
+import { create, facts, heading, list, notice, panel, prose, soft, table } from "../elements.js";
+import { amount, bytes, count, moduleName, plural } from "../format.js";
+
+/** @type {Record<string, string>} */
+const TRANSITIONS = {
+  none: "stays as it is, because the module is active already",
+  install: "starts empty",
+  unchanged: "stays as it is, because the state version is the same",
+  migrate: "is migrated by the new module",
+  "migrate-down": "is migrated back by the active module",
+  reinstall: "is DELETED",
+};
+
+/**
+ * @param {DryRun} report
+ * @param {string | null} problem The verdict of the CLI.
+ */
+export function dryRunView(report, problem) {
+  const { replay, migration, "data-check": check, active } = report;
+  const summary = facts({
+    "New module": `${moduleName(report)}, state version ${report["state-version"]}, ${bytes(report.bytes)}`,
+    "Active module": active && `${report["active-version"]} (${active.slice(0, 8)})`,
+    Data: TRANSITIONS[report.transition] ?? report.transition,
+    Migration: migration && report.transition !== "unchanged" && migrationText(migration),
+    "Stored values": check && !check.error && `${count(check.values)} were read by the new module`,
+    Compared:
+      replay &&
+      `${plural(replay.commands + replay.repeated, "command")}, ${plural(replay.queries, "query", "queries")}`,
+    "Fuel of commands":
+      replay && replay.commands > 0 && `${count(replay["fuel-was"])} → ${count(replay["fuel-would"])}`,
+    Traps:
+      replay &&
+      replay["traps-was"] + replay["traps-would"] > 0 &&
+      `${count(replay["traps-was"])} → ${count(replay["traps-would"])}`,
+  });
+  return create(
+    "section",
+    { "aria-label": "Dry run" },
+    verdict(report, problem),
+    differences("Different answers", replay?.differences ?? [], replay?.differing ?? 0),
+    differences("Answers that only have new fields", replay?.extensions ?? [], replay?.extended ?? 0),
+    heading("What was tried"),
+    panel(create("div", { class: "padded" }, summary)),
+  );
+}
+
+/**
+ * @param {DryRun} report
+ * @param {string | null} problem
+ */
+function verdict({ replay, transition, "data-check": check }, problem) {
+  const gaps = transition === "none" ? [] : [...replayWarnings(replay), ...dataWarnings(check)];
+  if (!check && transition !== "none") gaps.push("The stored values were not checked.");
+  /** @param {string} text */
+  const title = (text) => create("strong", {}, text);
+  const unchanged = create("p", { class: "soft" }, "The cluster is unchanged.");
+  if (problem !== null) {
+    const reason = create("p", {}, prose(problem[0].toUpperCase() + problem.slice(1)));
+    return notice("bad", title("The dry run has failed"), reason, list(gaps), unchanged);
+  }
+  if (transition === "none") return notice("unknown", title("This module is active already"));
+  if (gaps.length > 0) {
+    return notice("warning", title("The dry run found no problem, but is incomplete"), list(gaps), unchanged);
+  }
+  return notice("good", title("The dry run has passed"), unchanged);
+}
+
+/** @param {Replay | null} replay */
+function replayWarnings(replay) {
+  if (!replay) return ["No answers were compared."];
+  if (replay.commands + replay.repeated + replay.queries + replay.differing === 0) {
+    return ["No answers were compared, because there were no recent commands or queries."];
+  }
+  return replay["stopped-because"] ? [`Some commands were left out: ${replay["stopped-because"]}`] : [];
+}
+
+/**
+ * Says which data a check has left out.
+ * @param {DataCheck | null | undefined} check
+ */
+export function dataWarnings(check) {
+  if (!check || check.error) return [];
+  const lines = [
+    !check.complete && `Only ${count(check.values)} of the stored values were checked.`,
+    check.unlisted.length > 0 && `These collections were not checked: ${check.unlisted.join(", ")}`,
+  ];
+  return lines.filter((line) => line !== false);
+}
+
+/** @param {Migration} migration */
+function migrationText(migration) {
+  const { outcome, milliseconds, "bytes-before": before, "bytes-after": after } = migration;
+  if (outcome !== "success") return `has failed: ${outcome}`;
+  const keys = `${plural(migration["keys-written"], "key")} written, ${count(migration["keys-deleted"])} deleted`;
+  const size = before && after ? `, ${bytes(Number(before))} → ${bytes(Number(after))}` : "";
+  return `${amount(milliseconds)} ms, ${keys}${size}`;
+}
+
+/**
+ * @param {string} title
+ * @param {Difference[]} shown
+ * @param {number} total
+ */
+function differences(title, shown, total) {
+  const rows = table(
+    [
+      { title: "Request", value: ({ to }) => request(to), style: "third" },
+      { title: "Active module", value: ({ was, would }) => marked(was, would, "del"), style: "third" },
+      { title: "New module", value: ({ was, would }) => marked(would, was, "ins"), style: "third" },
+    ],
+    shown,
+    "",
+  );
+  const remark = shown.length < total ? `the first ${count(shown.length)} of ${count(total)}` : count(total);
+  return total > 0 && [heading(title, soft(remark)), panel(rows)];
+}
+
+/** @param {string} text A query, or the place of a command in the log. */
+const request = (text) =>
+  /^\d+:\d+$/.test(text) ? `command in log entry ${text}` : create("code", {}, text);
+
+/**
+ * Marks the words of `text` between the beginning and the end that it shares with `other`.
+ * @param {string} text
+ * @param {string} other
+ * @param {"del" | "ins"} mark
+ */
+function marked(text, other, mark) {
+  const [own, others] = [text, other].map((it) => [...(it.match(/[\p{L}\p{N}]+|./gsu) ?? [])]);
+  const shortest = Math.min(own.length, others.length);
+  let [start, end] = [0, 0];
+  while (start < shortest && own[start] === others[start]) start += 1;
+  while (start + end < shortest && own.at(-1 - end) === others.at(-1 - end)) end += 1;
+  const middle = create(mark, {}, own.slice(start, own.length - end).join(""));
+  return create("code", {}, own.slice(0, start).join(""), middle, own.slice(own.length - end).join(""));
+}

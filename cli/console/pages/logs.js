@@ -1,0 +1,171 @@
+// The page with the lines, panics and traps of the module, from all nodes.
+
+/** @import { Cluster, ClusterNode } from "../cluster.js" */
+/** @import { LogLine } from "../types.js" */
+import { getFromNode } from "../api.js";
+import {
+  badge,
+  create,
+  detail,
+  heading,
+  notice,
+  panel,
+  searchField,
+  short,
+  soft,
+  table,
+} from "../elements.js";
+import { count, exactTime, plural } from "../format.js";
+import { update } from "../update.js";
+
+const KEPT_MAX = 5000;
+const SHOWN_MAX = 200;
+/** Functions of Rust and of the SDK. They are in every backtrace, and are rarely the cause. */
+const LIBRARY = /^<?(core|std|alloc|quorate_guest|__rust\w*)\b|^(rust|quorate)_\w+$/;
+
+/** @typedef {LogLine & { key: string, nodes: string[] }} Row A line, and the nodes that have logged it. */
+
+/** Collects the lines of all nodes. Each node runs each command, so equal lines become one row. */
+class Collector {
+  /** @type {Row[]} Newest first. */
+  rows = [];
+  /** @type {Map<string, { next: string, uptime: number }>} */
+  #cursors = new Map();
+
+  /**
+   * Fetches the new lines of a node, and returns false if it does not answer.
+   * @param {ClusterNode} node
+   */
+  async fetch({ id, status }) {
+    if (!status) return false;
+    const [cursor, uptime] = [this.#cursors.get(id), status["uptime-seconds"]];
+    // A node that has restarted counts from 1 again.
+    const after = cursor && cursor.uptime <= uptime ? cursor.next : "0";
+    const page = await getFromNode(id, `/v1/modules/log?after=${after}`).catch(() => null);
+    if (!page) return false;
+    this.#cursors.set(id, { next: page.next, uptime });
+    this.#add(id, page.lines);
+    return true;
+  }
+
+  /**
+   * @param {string} node
+   * @param {LogLine[]} lines
+   */
+  #add(node, lines) {
+    /** @param {LogLine} line */
+    const content = ({ entry, kind, text }) => `${entry} ${kind} ${text}`;
+    const known = new Set(this.rows.map(({ key }) => key));
+    /** @type {Map<string, Row[]>} */
+    const ofOthers = new Map();
+    for (const row of this.rows.filter(({ entry, nodes }) => entry && !nodes.includes(node))) {
+      ofOthers.set(content(row), [...(ofOthers.get(content(row)) ?? []), row]);
+    }
+    for (const line of lines) {
+      const [key, same] = [`${node} ${line.number} ${line.time}`, ofOthers.get(content(line))?.pop()];
+      if (same) same.nodes = [...same.nodes, node].sort((a, b) => Number(a) - Number(b));
+      else if (!known.has(key)) this.rows.push({ ...line, key, nodes: [node] });
+    }
+    this.rows.sort((a, b) => Date.parse(b.time) - Date.parse(a.time) || Number(b.number) - Number(a.number));
+    this.rows.splice(KEPT_MAX);
+  }
+}
+
+/** @param {LogLine} line */
+function toneOf({ kind, level }) {
+  if (kind === "trap" || kind === "panic" || level === "error") return "bad";
+  return kind === "dropped" || level === "warn" ? "warning" : "unknown";
+}
+
+/** @param {LogLine} line */
+function message(line) {
+  const code = create("code", {}, line.text);
+  if (line.kind === "dropped") return `${line.text} lines were dropped, because the module logs too much`;
+  if (line.kind === "panic") return [code, line.file && detail(`at ${line.file}:${line.line}`)];
+  if (line.kind !== "trap") return code;
+  const fuel =
+    line.fuel !== undefined && `, after ${count(line.fuel)} of ${count(line["fuel-max"] ?? 0)} fuel`;
+  return [code, soft(` in ${line.export}`, fuel), backtrace(line.backtrace ?? [])];
+}
+
+/** @param {string[]} functions Innermost first. */
+function backtrace(functions) {
+  const culprit = functions.find((name) => !LIBRARY.test(name)) ?? functions[0];
+  const items = functions.map((name) =>
+    create("li", { class: LIBRARY.test(name) ? "soft" : "own" }, create("code", {}, name)),
+  );
+  const summary = create("summary", {}, soft("Backtrace: "), create("code", {}, culprit));
+  return functions.length > 0 && create("details", {}, summary, create("ol", { class: "backtrace" }, items));
+}
+
+/** @param {Row} row */
+const searchText = ({ time, entry, module, kind, level, text, file, line, backtrace }) =>
+  [exactTime(time), entry, module.slice(0, 8), kind, level, text, file && `${file}:${line}`, backtrace]
+    .join(" ")
+    .toLowerCase();
+
+/**
+ * @param {HTMLElement} main
+ * @param {Cluster} cluster
+ */
+export function openLogs(main, cluster) {
+  const collector = new Collector();
+  const [missing, list, remark] = [create("div"), panel(), soft()];
+  const draw = () => {
+    const words = field.value.toLowerCase().split(/\s+/).filter(Boolean);
+    const rows = collector.rows.filter(
+      (row) =>
+        level.value.includes(toneOf(row)) &&
+        (node.value === "" || row.nodes.includes(node.value)) &&
+        words.every((word) => searchText(row).includes(word)),
+    );
+    const view = table(
+      [
+        { title: "Time", value: ({ time }) => exactTime(time) },
+        { title: "Log entry", value: ({ entry }) => entry ?? soft("none"), style: "number" },
+        { title: "Nodes", value: ({ nodes }) => nodes.join(", ") },
+        { title: "Module", value: ({ module }) => short(module) },
+        { title: "Kind", value: (row) => badge(toneOf(row), row.level ?? row.kind) },
+        { title: "Text", value: message, style: "wide" },
+      ],
+      rows.slice(0, SHOWN_MAX),
+      collector.rows.length > 0
+        ? "No line matches."
+        : "The module has logged nothing since the nodes started.",
+      ({ key }) => key,
+    );
+    update(list, view);
+    update(remark, rows.length > SHOWN_MAX && `the newest ${SHOWN_MAX} of `, plural(rows.length, "line"));
+  };
+  /** @type {(value: string, title: string) => HTMLElement} */
+  const option = (value, title) => create("option", { value, "data-key": value }, title);
+  const field = searchField("Filter", draw);
+  const level = create(
+    "select",
+    { "aria-label": "Level", onchange: draw },
+    option("bad warning unknown", "All levels"),
+    option("bad warning", "Warnings and errors"),
+    option("bad", "Errors and traps"),
+  );
+  const node = create("select", { "aria-label": "Node", onchange: draw }, option("", "All nodes"));
+  const pause = create("input", { type: "checkbox" });
+  const controls = [field, level, node, create("label", {}, pause, " Pause")];
+  main.append(heading("Log of the module", remark, controls), missing, list);
+  return async () => {
+    if (pause.checked) return;
+    const { nodes } = cluster;
+    const answers = await Promise.all(nodes.map((it) => collector.fetch(it)));
+    const silent = nodes.filter((_, index) => !answers[index]).map(({ id }) => `node ${id}`);
+    update(
+      missing,
+      silent.length > 0 && notice("warning", `Lines may be missing: no answer from ${silent.join(", ")}.`),
+    );
+    update(
+      node,
+      option("", "All nodes"),
+      nodes.map(({ id }) => option(id, `Node ${id}`)),
+    );
+    if (nodes.length === 0) throw new Error("no node answers");
+    draw();
+  };
+}

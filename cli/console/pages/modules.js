@@ -1,0 +1,207 @@
+// The page that tries, deploys and rolls back modules.
+
+/** @import { Cluster } from "../cluster.js" */
+/** @import { Content } from "../elements.js" */
+/** @import { Activation, ModuleCheck, ModuleName, ModuleOverview } from "../types.js" */
+import { ask, button } from "../actions.js";
+import { getFromNode, hasCode, judgeDryRun, messageOf, postToNode } from "../api.js";
+import { badge, create, facts, heading, list, notice, panel, short, table } from "../elements.js";
+import { count, dateAndTime, moduleName } from "../format.js";
+import { update } from "../update.js";
+import { dataWarnings, dryRunView } from "./dry-run.js";
+
+/** Time for the nodes to compile a module. */
+const COMPILE_MS = 5 * 60_000;
+
+/**
+ * @param {string} node
+ * @returns {Promise<ModuleOverview>}
+ */
+const getOverview = (node) => getFromNode(node, "/v1/modules");
+
+/**
+ * @param {ModuleOverview} overview
+ * @param {string | null} hash
+ */
+const lastActivation = ({ history }, hash) => history.findLast((activation) => activation.hash === hash);
+
+/** The steps of a change of the module. They show their progress and their result in `output`. */
+class Deployment {
+  /**
+   * @param {Cluster} cluster
+   * @param {Element} output
+   */
+  constructor(cluster, output) {
+    this.cluster = cluster;
+    this.output = output;
+  }
+
+  /** @param {string} text */
+  #say(text) {
+    this.output.replaceChildren(notice("unknown", text));
+  }
+
+  /** @param {File} file */
+  async dryRun(file) {
+    this.#say("The leader runs recent commands with this module, on a copy of the data.");
+    const report = await postToNode(this.cluster.leaderId(), "/v1/modules/dry-run", file);
+    this.output.replaceChildren(dryRunView(report, await judgeDryRun(report)));
+  }
+
+  /** @param {File} file */
+  async deploy(file) {
+    const overview = await getOverview(this.cluster.leaderId());
+    this.#say("The nodes receive the module.");
+    await this.#replace(overview, await postToNode(this.cluster.leaderId(), "/v1/modules", file), "Deploy");
+  }
+
+  /** @param {Activation} [target] By default, the previous module. */
+  async rollBack(target) {
+    const overview = await getOverview(this.cluster.leaderId());
+    const active = lastActivation(overview, overview.active);
+    if (overview.migration && active) {
+      // During a migration, activating the active module aborts the migration.
+      const agrees = await ask(`Abort the migration, and keep ${moduleName(active)}?`, "Abort the migration");
+      return agrees ? this.#activate(active, overview.active) : this.#say("Nothing was changed.");
+    }
+    const module = target ?? lastActivation(overview, overview.previous);
+    if (!module) throw new Error("no other module was active before");
+    await this.#replace(overview, module, "Roll back to");
+  }
+
+  /**
+   * Checks a module, and activates it if the user agrees.
+   * @param {ModuleOverview} overview
+   * @param {ModuleName & { "state-version": number }} module
+   * @param {"Deploy" | "Roll back to"} verb
+   */
+  async #replace(overview, module, verb) {
+    if (module.hash === overview.active && !overview.migration) {
+      return this.#say(`${moduleName(module)} is active already.`);
+    }
+    this.#say(`The leader checks ${moduleName(module)} against the clients and the data.`);
+    /** @type {ModuleCheck} */
+    const { changes, data } = await this.#whenCompiled(module.hash, "check", overview.active).catch(
+      (error) => {
+        if (!hasCode(error, "not-found")) throw error;
+        return { changes: [], data: { error: "the leader is too old for this check", unlisted: [] } };
+      },
+    );
+    /** @param {string} impact */
+    const clients = (impact) =>
+      changes.filter((it) => it.impact === impact).map(({ place, text }) => `Clients: ${place} ${text}`);
+    const problems = [...clients("breaks"), ...(data?.error ? [`Data: ${data.error}`] : [])];
+    const warnings = [...clients("may-break"), ...dataWarnings(data)];
+    const [active, before] = [overview.active, module.hash].map((hash) => lastActivation(overview, hash));
+    const [from, to] = [active?.["state-version"], module["state-version"]];
+    const agrees = await ask(
+      `${verb} ${moduleName(module)}?`,
+      `${verb === "Deploy" ? verb : "Roll back"}${problems.length > 0 ? " anyway" : ""}`,
+      facts({
+        Replaces: active && moduleName(active),
+        "Last activated": before && dateAndTime(before.time),
+        Data: active && (from === to ? "stays as it is" : `is migrated from state version ${from} to ${to}`),
+      }),
+      problems.length > 0 && notice("bad", list(problems)),
+      warnings.length > 0 && notice("warning", list(warnings)),
+    );
+    return agrees ? this.#activate(module, overview.active) : this.#say("Nothing was changed.");
+  }
+
+  /**
+   * @param {ModuleName} module
+   * @param {string | null} expected
+   */
+  async #activate(module, expected) {
+    this.#say(`The nodes activate ${moduleName(module)}.`);
+    const { index, outcome } = await this.#whenCompiled(module.hash, "activate", expected);
+    const aborted = outcome === "migration-aborted" && "The migration was aborted. ";
+    const text = `${moduleName(module)} is active, as of log entry ${count(index)}.`;
+    this.output.replaceChildren(notice("good", aborted, text));
+  }
+
+  /**
+   * Repeats a request until all nodes have compiled the module. It fails if `expected` was replaced.
+   * @param {string} hash
+   * @param {"check" | "activate"} action
+   * @param {string | null} expected
+   */
+  async #whenCompiled(hash, action, expected) {
+    const end = performance.now() + COMPILE_MS;
+    for (;;) {
+      try {
+        const options = { expected, "wait-ms": 1000 };
+        return await postToNode(this.cluster.leaderId(), `/v1/modules/${hash}/${action}`, options);
+      } catch (error) {
+        if (!hasCode(error, "module-not-ready") || performance.now() > end) throw error;
+        this.#say(messageOf(error));
+      }
+      if (!this.output.isConnected && action === "check") throw new Error("the user has left the page");
+    }
+  }
+}
+
+/**
+ * @param {HTMLElement} main
+ * @param {Cluster} cluster
+ */
+export function openModules(main, cluster) {
+  const [state, output] = [create("div"), create("div", { "aria-live": "polite" })];
+  const deployment = new Deployment(cluster, output);
+  const file = create("input", { type: "file", accept: ".wasm", onchange: () => output.replaceChildren() });
+  const chosen = () => {
+    if (!file.files?.[0]) throw new Error("choose a file first");
+    return file.files[0];
+  };
+  const controls = create(
+    "div",
+    { class: "buttons padded" },
+    create("label", { class: "grow" }, "Module ", file),
+    button("Dry run", output, async () => deployment.dryRun(chosen())),
+    button("Deploy", output, async () => deployment.deploy(chosen()), { class: "main" }),
+    button("Roll back", output, () => deployment.rollBack()),
+  );
+  main.append(heading("Change the module"), panel(controls), output, state);
+  return async () => {
+    const overview = await getOverview(cluster.readerId());
+    const { migration, history, refused } = overview;
+    /** @type {(activation: Activation) => Content} */
+    const action = (activation) => {
+      if (activation === history.at(-1)) return badge("good", "active");
+      const canReturn = activation.kept && activation.hash !== overview.active && !migration;
+      return canReturn && button("Return to it", output, () => deployment.rollBack(activation));
+    };
+    const activations = table(
+      [
+        { title: "Module", value: ({ name, version }) => `${name} ${version}`, style: "wide" },
+        { title: "Hash", value: ({ hash }) => short(hash) },
+        { title: "State version", value: (row) => count(row["state-version"]), style: "number" },
+        { title: "Activated", value: ({ time }) => dateAndTime(time) },
+        { title: "Log entry", value: ({ index }) => count(index), style: "number" },
+        { title: "", value: action, style: "actions" },
+      ],
+      history.toReversed(),
+      "No module was active yet.",
+      ({ index }) => index,
+    );
+    const failures = table(
+      [
+        { title: "Hash", value: ({ hash }) => short(hash) },
+        { title: "Log entry", value: ({ index }) => count(index), style: "number" },
+        { title: "Reason", value: ({ message }) => message, style: "wide" },
+      ],
+      refused.toReversed(),
+      "",
+    );
+    const progress =
+      migration && `${migration.undoing ? "is being undone" : "runs"}, at step ${migration.step}`;
+    update(
+      state,
+      migration &&
+        notice("warning", "The migration to ", short(migration.hash), ` ${progress}. Commands wait.`),
+      heading("History"),
+      panel(activations),
+      refused.length > 0 && [heading("Failed activations"), panel(failures)],
+    );
+  };
+}

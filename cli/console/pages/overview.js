@@ -1,0 +1,93 @@
+// The first page: the main figures, the nodes, the charts and the events.
+
+/** @import { Cluster } from "../cluster.js" */
+/** @import { Content } from "../elements.js" */
+/** @import { ClusterEvent, Recorder } from "../recorder.js" */
+import { chart } from "../chart.js";
+import { create, detail, heading, panel, short, soft, table } from "../elements.js";
+import { count, dateAndTime } from "../format.js";
+import { update } from "../update.js";
+import { nodeTable } from "./nodes.js";
+
+const CHARTS = [
+  { name: "requests", title: "Executed requests", unit: "per second" },
+  { name: "commands", title: "Latency of commands", unit: "ms" },
+  { name: "queries", title: "Latency of queries", unit: "ms" },
+  { name: "failures", title: "Failed requests", unit: "per second" },
+  { name: "disk", title: "Latency of log writes, 99 %", unit: "ms" },
+  { name: "behind", title: "Replication lag", unit: "log entries" },
+];
+
+/**
+ * @param {HTMLElement} main
+ * @param {Cluster} cluster
+ * @param {Recorder} recorder
+ */
+export function openOverview(main, cluster, recorder) {
+  const [figures, charts] = [create("div", { class: "panel figures" }), create("div", { class: "charts" })];
+  const [nodes, events, output] = [panel(), panel(), create("div")];
+  main.append(
+    figures,
+    heading("Nodes"),
+    output,
+    nodes,
+    heading("Load", soft("up to 30 minutes, since this page was opened; shaded while not healthy")),
+    charts,
+    heading("Events", soft("as this page has seen them")),
+    events,
+  );
+  const pointer = {
+    time: /** @type {number | null} */ (null),
+    /** @param {number | null} time */
+    move(time) {
+      pointer.time = time;
+      drawCharts();
+    },
+  };
+  const drawCharts = () =>
+    update(
+      charts,
+      CHARTS.map((it) => chart(it, recorder.samples, pointer)),
+    );
+  return async () => {
+    update(figures, mainFigures(cluster));
+    update(nodes, nodeTable(cluster, recorder, output));
+    update(events, eventTable(recorder.events));
+    drawCharts();
+  };
+}
+
+/** @param {Cluster} cluster */
+function mainFigures({ report, nodes, leader, newest }) {
+  /** @type {(title: string, value: Content, ...remark: Content[]) => HTMLElement} */
+  const figure = (title, value, ...remark) =>
+    create("div", {}, detail(title), create("strong", {}, value || "–"), " ", soft(...remark));
+  const module = newest?.module;
+  return [
+    figure("Nodes that answer", report && `${nodes.filter((node) => node.status).length} of ${nodes.length}`),
+    figure(
+      "Leader",
+      leader ? `node ${leader["node-id"]}` : report && "none",
+      leader && `term ${leader.term}`,
+    ),
+    figure("Module", module && `${module.name} ${module.version}`, module && short(module.hash)),
+    figure("Sessions", newest && count(newest.sessions)),
+    figure("Log entry", newest && count(newest["committed-index"])),
+  ];
+}
+
+/** @param {ClusterEvent[]} events */
+const eventTable = (events) =>
+  table(
+    [
+      { title: "Time", value: ({ time }) => dateAndTime(time) },
+      {
+        title: "Event",
+        value: ({ tone, text }) => create("span", { class: `dot ${tone}` }, text),
+        style: "wide",
+      },
+    ],
+    events,
+    "Nothing has changed.",
+    ({ time, text }) => `${time} ${text}`,
+  );

@@ -1,0 +1,152 @@
+// Measurements and events since the page was opened. Nodes keep no history. A reload keeps this one.
+
+/** @import { Cluster } from "./cluster.js" */
+/** @import { Tone } from "./elements.js" */
+/** @import { Filter, Metrics, Series } from "./metrics.js" */
+import { getFromNode, secret } from "./api.js";
+import { moduleName } from "./format.js";
+import { parse, quantile, rates, sum } from "./metrics.js";
+import { verdictOf } from "./verdict.js";
+
+const KEPT_MS = 30 * 60_000;
+const EVENTS_MAX = 100;
+const STORAGE_KEY = `recorder ${secret}`;
+/** Outcomes of requests that have reached the module. */
+const EXECUTED = ["applied", "answered", "application-error", "trapped"];
+
+/** @typedef {Record<string, number | null>} Values By the name of a line. Null if unknown. */
+/** @typedef {{ time: number, tone: Tone, charts: Record<string, Values> }} Sample */
+/** @typedef {{ time: number, tone: Tone, text: string }} ClusterEvent */
+
+export class Recorder {
+  /** @type {Sample[]} Oldest first. */
+  samples = [];
+  /** @type {ClusterEvent[]} Newest first. */
+  events = [];
+  /** @type {Map<string, { time: number, metrics: Metrics }>} The newest metrics of the nodes that answer. */
+  #latest = new Map();
+  /** @type {Map<string, string>} The last statement about each subject of events. */
+  #statements = new Map();
+  /** @type {Map<string, number>} */
+  #uptimes = new Map();
+
+  constructor() {
+    try {
+      Object.assign(this, JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "{}"));
+      addEventListener("pagehide", () => sessionStorage.setItem(STORAGE_KEY, JSON.stringify(this)));
+    } catch {
+      // The browser forbids storage.
+    }
+  }
+
+  /**
+   * Returns the newest value of a metric of a node, or null.
+   * @param {string} node
+   * @param {string} name
+   */
+  gauge(node, name) {
+    return sum(this.#latest.get(node)?.metrics.values() ?? [], name);
+  }
+
+  /**
+   * Adds an event for each change since the last call.
+   * @param {Cluster} cluster
+   */
+  observe(cluster) {
+    const { tone, title } = verdictOf(cluster);
+    if (cluster.checkedAt === null) return;
+    const { report, leader } = cluster;
+    for (const { id, key, status, state, tone } of report ? cluster.nodes : []) {
+      const uptime = status?.["uptime-seconds"] ?? this.#uptimes.get(key) ?? 0;
+      if (uptime < (this.#uptimes.get(key) ?? 0)) this.#add("warning", `Node ${id} has restarted`);
+      this.#uptimes.set(key, uptime);
+      if (state === "leader") this.#statements.set(key, state);
+      else this.#state(key, tone, `Node ${id}: ${state}`);
+    }
+    if (leader) this.#state("leader", "good", `Node ${leader["node-id"]} leads in term ${leader.term}`);
+    if (leader?.module) this.#state("module", "good", `${moduleName(leader.module)} is active`);
+    this.#state("verdict", tone, title);
+  }
+
+  /**
+   * @param {string} subject
+   * @param {Tone} tone
+   * @param {string} text
+   */
+  #state(subject, tone, text) {
+    const before = this.#statements.get(subject);
+    this.#statements.set(subject, text);
+    if (before !== undefined && before !== text) this.#add(tone, text);
+  }
+
+  /**
+   * @param {Tone} tone
+   * @param {string} text
+   */
+  #add(tone, text) {
+    this.events = [{ time: Date.now(), tone, text }, ...this.events].slice(0, EVENTS_MAX);
+  }
+
+  /**
+   * Adds a sample, from the metrics of all nodes that answer.
+   * @param {Cluster} cluster
+   */
+  async measure(cluster) {
+    const latest = new Map();
+    /** @type {Map<string, Series[]>} */
+    const growth = new Map();
+    /** @param {{ id: string }} node */
+    const ask = async ({ id }) => {
+      const text = await getFromNode(id, "/metrics").catch(() => null);
+      if (text === null) return;
+      const [now, before] = [{ time: Date.now(), metrics: parse(text) }, this.#latest.get(id)];
+      latest.set(id, now);
+      const start = "process_start_time_seconds";
+      if (before && now.time > before.time && this.gauge(id, start) === sum(now.metrics.values(), start)) {
+        growth.set(id, rates(now.metrics, before.metrics, (now.time - before.time) / 1000));
+      }
+    };
+    await Promise.all(cluster.nodes.filter((node) => node.status).map(ask));
+    this.#latest = latest;
+    const time = Date.now();
+    this.samples = this.samples.filter((sample) => sample.time > time - KEPT_MS && sample.time < time);
+    this.samples.push({ time, tone: verdictOf(cluster).tone, charts: chartValues(cluster, growth) });
+  }
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {Map<string, Series[]>} growth The rates of each node.
+ * @returns {Record<string, Values>}
+ */
+function chartValues(cluster, growth) {
+  const all = [...growth.values()].flat();
+  /** @type {(name: string, filter: Filter) => number | null} */
+  const rate = (name, filter) => (growth.size === 0 ? null : (sum(all, name, filter) ?? 0));
+  /** @param {Filter} filter */
+  const requests = (filter) => rate("quorate_client_requests_total", filter);
+  /** @param {string} kind */
+  const latency = (kind) => {
+    /** @param {number} share */
+    const below = (share) =>
+      quantile(share, all, "quorate_client_request_duration_seconds", (labels) => labels.kind === kind);
+    return { median: below(0.5), "99 %": below(0.99) };
+  };
+  /** @param {(node: Cluster["nodes"][number]) => number | null} value */
+  const byNode = (value) => Object.fromEntries(cluster.nodes.map((node) => [`node ${node.id}`, value(node)]));
+  return {
+    requests: {
+      commands: requests(({ kind, outcome }) => kind === "command" && EXECUTED.includes(outcome)),
+      queries: requests(({ kind, outcome }) => kind === "query" && EXECUTED.includes(outcome)),
+    },
+    failures: {
+      refused: requests(({ outcome }) => !EXECUTED.includes(outcome)),
+      trapped: requests(({ outcome }) => outcome === "trapped"),
+      "HTTP 5xx": rate("quorate_http_requests_total", ({ status }) => status.startsWith("5")),
+    },
+    commands: latency("command"),
+    queries: latency("query"),
+    disk: byNode(({ id }) => quantile(0.99, growth.get(id) ?? [], "quorate_disk_log_fsync_duration_seconds")),
+    behind: byNode(({ status }) => status && cluster.behind(status)),
+  };
+}

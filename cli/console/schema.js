@@ -1,0 +1,130 @@
+// Reads the schema of a module: its commands and queries, their fields and their results.
+
+/** @import { CallKind, Schema, Type } from "./types.js" */
+
+/** Types can contain themselves. */
+const DEPTH_MAX = 8;
+
+/**
+ * @typedef {object} Variant
+ * @property {string} name
+ * @property {string} description
+ * @property {string} [returns]
+ * @property {Type | null} content Null if the name is the whole payload.
+ * @property {boolean} isWrapped The payload is `{ name: content }`, and not only the content.
+ */
+
+/**
+ * Follows a reference to a named type.
+ * @param {Schema} schema
+ * @param {Type | undefined} type
+ * @returns {Type}
+ */
+export function resolve(schema, type, depth = 0) {
+  const name = /^#\/\$defs\/(.+)$/.exec(type?.$ref ?? "")?.[1];
+  if (!name || depth > DEPTH_MAX) return type ?? {};
+  return { ...resolve(schema, schema.$defs?.[name], depth + 1), ...type, $ref: undefined };
+}
+
+/**
+ * @param {Schema} schema
+ * @param {CallKind | "response" | "answer"} kind
+ * @returns {Variant[]}
+ */
+export function variants(schema, kind) {
+  const type = resolve(schema, schema[kind]);
+  const choices = type.oneOf ?? type.anyOf;
+  /** @type {(choice: Type) => Variant[]} */
+  const read = (choice) => {
+    const { description = "", "x-returns": returns } = choice;
+    const words = (choice.enum ?? [choice.const]).filter((word) => typeof word === "string");
+    if (words.length > 0)
+      return words.map((name) => ({ name, description, returns, content: null, isWrapped: false }));
+    const properties = Object.entries(choice.properties ?? {});
+    const tag = properties.map(([, it]) => it.const).find((value) => typeof value === "string");
+    if (choices && properties.length === 1 && tag === undefined) {
+      const [[name, content]] = properties;
+      return [{ name, description, returns, content: resolve(schema, content), isWrapped: true }];
+    }
+    return properties.length > 0
+      ? [{ name: tag ?? kind, description, returns, content: choice, isWrapped: false }]
+      : [];
+  };
+  return (choices ?? [type]).flatMap((choice) => read(resolve(schema, choice)));
+}
+
+/**
+ * Returns the names of the fields of an object. A schema sorts its properties by name, and has the order of
+ * the source only for the required ones.
+ * @param {Type} type
+ * @param {string[]} first Names whose order is known.
+ */
+export function fieldNames({ properties = {}, required = [] }, first = []) {
+  const names = new Set([...first, ...required, ...Object.keys(properties)]);
+  return [...names].filter((name) => Object.hasOwn(properties, name));
+}
+
+/**
+ * Returns a small value of a type.
+ * @param {Schema} schema
+ * @param {Type | undefined} written
+ * @returns {unknown}
+ */
+export function example(schema, written, depth = 0) {
+  const type = resolve(schema, written);
+  /** @param {Type | undefined} part */
+  const inner = (part) => (depth < DEPTH_MAX ? example(schema, part, depth + 1) : null);
+  const choice = (type.oneOf ?? type.anyOf)?.[0];
+  if (choice) return inner(choice);
+  if (type.const !== undefined || type.enum) return type.const ?? type.enum?.[0];
+  const name = [type.type].flat()[0];
+  if (name === "array") return (type.prefixItems ?? []).map(inner);
+  if (name === "object") {
+    return Object.fromEntries((type.required ?? []).map((key) => [key, inner(type.properties?.[key])]));
+  }
+  if (name === "integer" || name === "number") return type.minimum ?? 0;
+  if (name === "boolean") return false;
+  return name === "string" ? "" : null;
+}
+
+/**
+ * Writes a type as in TypeScript. Only the outermost named type is written out.
+ * @param {Schema} schema
+ * @param {Type | undefined} written
+ * @returns {string}
+ */
+export function typeText(schema, written, depth = 0) {
+  if (written?.$ref && depth > 0) return written.$ref.replace(/.*\//, "");
+  const type = resolve(schema, written);
+  /** @param {Type | undefined} part */
+  const inner = (part) => typeText(schema, part, depth + 1);
+  if (type.const !== undefined) return JSON.stringify(type.const);
+  if (type.enum) return type.enum.map((value) => JSON.stringify(value)).join(" | ");
+  const choices = type.oneOf ?? type.anyOf;
+  if (choices) return choices.map(inner).join(" | ");
+  /** @param {string} name */
+  const field = (name) =>
+    `${name}${type.required?.includes(name) ? "" : "?"}: ${inner(type.properties?.[name])}`;
+  /** @param {string} name */
+  const text = (name) => {
+    if (name === "array" && type.prefixItems) return `[${type.prefixItems.map(inner).join(", ")}]`;
+    if (name === "array") return `Array<${inner(type.items)}>`;
+    return name === "object" && type.properties ? `{ ${fieldNames(type).map(field).join(", ")} }` : name;
+  };
+  return [type.type ?? "any"].flat().map(text).join(" | ");
+}
+
+/**
+ * Returns the type of the result of a command or query.
+ * @param {Schema} schema
+ * @param {CallKind} kind
+ * @param {Variant} [variant]
+ */
+export function resultText(schema, kind, variant) {
+  const results = kind === "command" ? "response" : "answer";
+  const tagged = variants(schema, results).find(({ name }) => name === variant?.returns);
+  if (!tagged) return typeText(schema, schema.results?.[kind]?.[variant?.name ?? ""] ?? schema[results]);
+  if (tagged.content === null) return JSON.stringify(tagged.name);
+  const content = typeText(schema, tagged.content);
+  return tagged.isWrapped ? `{ ${tagged.name}: ${content} }` : content;
+}

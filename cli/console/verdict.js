@@ -1,0 +1,65 @@
+// The verdict on health, at the top of each page. It is that of `quorate cluster status`.
+
+/** @import { Cluster } from "./cluster.js" */
+/** @import { Tone } from "./elements.js" */
+/** @import { Status } from "./types.js" */
+import { create, list, prose, soft } from "./elements.js";
+import { duration, plural } from "./format.js";
+
+/** @typedef {{ tone: Tone, title: string, summary: string, lines: string[] }} Verdict */
+
+/**
+ * @param {Cluster} cluster
+ * @returns {Verdict}
+ */
+export function verdictOf({ report, leader, failure, checkedAt }) {
+  if (!report && checkedAt === null && failure === null) {
+    return { tone: "unknown", title: "Asking the nodes", summary: "", lines: [] };
+  }
+  if (!report) {
+    const summary = "The console has no contact. The cluster may be down, and this page may be out of date.";
+    const lines = [failure ?? "the check takes longer than usual"];
+    return { tone: "unknown", title: "The health is unknown", summary, lines };
+  }
+  const lines = [...report.problems, ...report.notes];
+  if (!leader) {
+    const summary = "No leader answers the console. Without a leader, commands and queries fail.";
+    return { tone: "bad", title: "The cluster is unhealthy: no leader", summary, lines };
+  }
+  const summary = reserve(leader, report.healthy);
+  if (!report.healthy) return { tone: "warning", title: "The cluster is unhealthy", summary, lines };
+  return { tone: "good", title: "The cluster is healthy", summary, lines };
+}
+
+/**
+ * Says how many more voters may fail. Only a healthy cluster gets a promise, because a voter that answers
+ * may still be of no use.
+ * @param {Status} leader
+ * @param {boolean} isHealthy
+ */
+function reserve({ "node-id": id, health }, isHealthy) {
+  if (!health) return `Node ${id} leads.`;
+  const { voters, "voters-answering": answering } = health;
+  const spare = answering - (Math.floor(voters / 2) + 1);
+  const state = `Node ${id} leads, with ${answering} of ${plural(voters, "voter")}.`;
+  if (spare <= 0) return `${state} The next failure stops the cluster.`;
+  return isHealthy ? `${state} The cluster survives the loss of ${plural(spare, "voter")}.` : state;
+}
+
+/**
+ * @param {Verdict} verdict
+ * @param {number | null} checkedAt
+ */
+export function verdictView({ tone, title, summary, lines }, checkedAt) {
+  const age = checkedAt !== null && duration((Date.now() - checkedAt) / 1000);
+  const help = "`quorate explain cluster-unhealthy` says what to do.";
+  return create(
+    "div",
+    { class: `notice verdict ${tone}` },
+    create("strong", { role: "status" }, title),
+    soft(age && `checked ${age} ago`),
+    create("p", {}, summary),
+    list(lines),
+    (tone === "bad" || tone === "warning") && create("p", { class: "soft" }, prose(help)),
+  );
+}

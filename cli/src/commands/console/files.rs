@@ -1,0 +1,74 @@
+//! The files of the page, which are part of the binary.
+
+macro_rules! embed {
+    ($($name:literal,)*) => {
+        &[$(($name, include_str!(concat!("../../../console/", $name)))),*]
+    };
+}
+
+/// Names in `cli/console/`, and their contents.
+const FILES: &[(&str, &str)] = embed![
+    "index.html",
+    "icon.svg",
+    "style.css",
+    "actions.js",
+    "api.js",
+    "chart.js",
+    "cluster.js",
+    "elements.js",
+    "form.js",
+    "format.js",
+    "main.js",
+    "metrics.js",
+    "pages/call.js",
+    "pages/data.js",
+    "pages/dry-run.js",
+    "pages/limits.js",
+    "pages/logs.js",
+    "pages/modules.js",
+    "pages/nodes.js",
+    "pages/overview.js",
+    "pages/sessions.js",
+    "recorder.js",
+    "schema.js",
+    "update.js",
+    "verdict.js",
+];
+
+/// Returns the content type and the content for the path of a request.
+pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
+    let name = if path == "/" { "index.html" } else { path.strip_prefix('/')? };
+    let (_, content) = FILES.iter().find(|(it, _)| *it == name)?;
+    let content_type = match name.rsplit_once('.')?.1 {
+        "html" => "text/html",
+        "svg" => "image/svg+xml",
+        "css" => "text/css",
+        _ => "text/javascript",
+    };
+    Some((content_type, content))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_imported_script_is_served() {
+        let mut imports = 0;
+        for (name, content) in FILES {
+            // Comments import only types, which the browser does not load.
+            let code = content.lines().filter(|line| !line.starts_with("/**"));
+            for (_, path) in code.filter_map(|line| line.split_once("} from \"")) {
+                let path = path.trim_end_matches("\";");
+                let directory = name.rfind('/').map_or("", |end| &name[..=end]);
+                let path = match path.strip_prefix("./") {
+                    Some(sibling) => format!("/{directory}{sibling}"),
+                    None => path.trim_start_matches("..").to_owned(),
+                };
+                assert!(find(&path).is_some(), "{name} imports {path}");
+                imports += 1;
+            }
+        }
+        assert!(imports > FILES.len());
+    }
+}
