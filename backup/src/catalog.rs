@@ -71,6 +71,7 @@ impl Catalog {
             let (first, last, from_us, to_us) = (index, index, time_us, time_us);
             let new = Span { first, last, from_us, to_us, snapshots: 0, bytes: 0 };
             let mut span = spans.pop_if(|span| index <= span.last).unwrap_or(new);
+            span.to_us = span.to_us.max(time_us);
             span.snapshots += 1;
             span.bytes += self.bytes_of(snapshot);
             while let Some((segment, bytes)) = segments.next_if(|it| it.0.first <= span.last + 1) {

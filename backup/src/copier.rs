@@ -25,7 +25,7 @@ const CHUNKS_PER_PART: u64 = 16;
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// Interval in which the archive is listed again, and old objects are deleted.
 const LIST_INTERVAL: Duration = Duration::from_secs(3600);
-/// Each attempt makes a node write a whole snapshot, so attempts back off.
+/// Longest pause if the store refuses a snapshot. Each attempt makes a node write a whole one.
 const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
 /// The nodes of a cluster.
@@ -80,14 +80,18 @@ pub struct NewestEntry {
     time_us: u64,
     /// When this process first saw an entry with this time in the archive.
     seen_at: Instant,
+    /// When the leader last had no entry that the archive lacks. An idle cluster may write none for days.
+    complete_at: Option<Instant>,
 }
 
 impl NewestEntry {
-    /// Returns the age by the wall clock, or by the monotonic one if that is greater. So a wrong clock on
-    /// either side can raise an alarm, but cannot hide one.
+    /// Returns the time for which the archive may lack commands.
     pub fn age(&self, driver: &Driver) -> Duration {
+        let since = |moment| driver.now().saturating_duration_since(moment);
+        // With the greater of both clocks, a wrong wall clock can raise an alarm, but cannot hide one.
         let by_wall_clock = Duration::from_micros(driver.wall_us().abs_diff(self.time_us));
-        by_wall_clock.max(driver.now().saturating_duration_since(self.seen_at))
+        let age = by_wall_clock.max(since(self.seen_at));
+        self.complete_at.map_or(age, |at| age.min(since(at)))
     }
 }
 
@@ -173,9 +177,18 @@ impl ClusterCopy<'_> {
     /// Returns true if the segment was full, so that more entries are waiting.
     async fn copy_segment(&self) -> Result<bool> {
         let Some(from) = self.next.get() else { return Ok(false) };
+        let asked_at = self.copier.driver.now();
         let segment = match self.copier.source.log(self.cluster, from).await? {
             LogPart::Entries(segment) => segment,
-            LogPart::Nothing => return Ok(false),
+            LogPart::NotApplied => return Ok(false),
+            LogPart::End => {
+                self.copier.status.send_modify(|status| {
+                    if let Some(newest) = status.newest.as_mut().filter(|it| it.index + 1 >= from) {
+                        newest.complete_at = Some(asked_at);
+                    }
+                });
+                return Ok(false);
+            }
             LogPart::Purged => {
                 self.next.set(None);
                 let text = "was purged before it was copied; the archive continues with a snapshot";
@@ -210,9 +223,8 @@ impl ClusterCopy<'_> {
                 Ok(()) => policy.interval,
                 Err(error) => {
                     self.copier.note_failure(&error);
-                    // No node has written anything if none could be reached.
-                    let is_cheap = matches!(error, Error::Cluster(_));
-                    let pause_max = if is_cheap { 8 * policy.interval } else { BACKOFF_MAX };
+                    let was_upload = matches!(error, Error::Store { action: "write", .. });
+                    let pause_max = if was_upload { BACKOFF_MAX } else { 8 * policy.interval };
                     (2 * pause).min(pause_max).max(policy.interval)
                 }
             };
@@ -273,6 +285,7 @@ impl ClusterCopy<'_> {
         while log_from() <= upload.index {
             driver.sleep(policy.interval).await;
         }
+        self.next.set(Some(log_from()));
         self.put(Name::Snapshot(name), Bytes::new()).await?;
         tracing::info!(index = upload.index, "copied a snapshot");
         Ok(())
@@ -377,7 +390,9 @@ impl ClusterCopy<'_> {
             status.newest = catalog.spans().last().map(|span| {
                 let known = status.newest.filter(|known| known.time_us >= span.to_us);
                 let seen_at = known.map_or(now, |known| known.seen_at);
-                NewestEntry { index: span.last, time_us: span.to_us, seen_at }
+                let earlier = status.newest.filter(|earlier| earlier.index <= span.last);
+                let complete_at = earlier.and_then(|earlier| earlier.complete_at);
+                NewestEntry { index: span.last, time_us: span.to_us, seen_at, complete_at }
             });
         });
     }

@@ -206,7 +206,7 @@ impl AdminClient {
         self.request(Method::DELETE, &path, Bytes::new()).await.map(drop)
     }
 
-    /// Gets a segment of the log that begins at `from`. The body is empty if the node has no such entry yet.
+    /// Gets a segment of the log that begins at `from`. The body is empty if the log ends before it.
     pub(crate) async fn log(&self, cluster: ClusterId, from: u64) -> Result<Bytes> {
         let path = format!("/v1/log?from={from}&cluster={cluster}");
         self.request(Method::GET, &path, Bytes::new()).await

@@ -4,6 +4,7 @@
 mod memory;
 
 mod backpressure;
+mod backups;
 mod callers;
 mod clusters;
 mod consistency_checks;

@@ -64,16 +64,16 @@ impl Nodes {
         from: u64,
     ) -> Result<LogPart, String> {
         match self.client(address).log(cluster, from).await {
-            Ok(body) if body.is_empty() => Ok(LogPart::Nothing),
+            Ok(body) if body.is_empty() => Ok(LogPart::End),
             Ok(body) => Segment::decode(&body).map(LogPart::Entries).map_err(|it| it.to_string()),
-            Err(RequestError::Refused(_, error))
-                if error.known_code() == Some(ErrorCode::LogPurged) =>
-            {
-                Ok(LogPart::Purged)
-            }
-            Err(RequestError::Refused(_, error)) if is_too_old(&error) => {
-                Err("its release cannot send the log; upgrade it".to_owned())
-            }
+            Err(RequestError::Refused(_, error)) => match error.known_code() {
+                Some(ErrorCode::NotAppliedYet) => Ok(LogPart::NotApplied),
+                Some(ErrorCode::LogPurged) => Ok(LogPart::Purged),
+                _ if is_too_old(&error) => {
+                    Err("its release cannot send the log; upgrade it".to_owned())
+                }
+                _ => Err(error.message),
+            },
             Err(error) => Err(error.to_string()),
         }
     }
@@ -109,14 +109,14 @@ impl Source for Nodes {
         })
     }
 
-    /// A node without new entries may be cut off, so all nodes are asked until one has some.
+    /// A node without new entries may be cut off, so the nodes are asked until one has some, or the leader has none.
     async fn log(&self, cluster: ClusterId, from: u64) -> Result<LogPart> {
         let (mut answer, mut failed) = (None, String::new());
         for address in self.admins().await? {
             match self.log_of(&address, cluster, from).await {
-                Ok(entries @ LogPart::Entries(_)) => return Ok(entries),
+                Ok(part @ (LogPart::Entries(_) | LogPart::End)) => return Ok(part),
                 Ok(LogPart::Purged) => answer = Some(LogPart::Purged),
-                Ok(LogPart::Nothing) => answer = answer.or(Some(LogPart::Nothing)),
+                Ok(LogPart::NotApplied) => answer = answer.or(Some(LogPart::NotApplied)),
                 Err(why) => {
                     failed += &line(&address, &why);
                     self.admins.borrow_mut().retain(|other| *other != address);

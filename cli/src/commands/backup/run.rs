@@ -106,7 +106,7 @@ fn metrics(status: &CopyStatus, driver: &Driver) -> String {
     let index = status.newest.map_or(0, |newest| newest.index);
     let CopyStatus { gaps, failures, .. } = status;
     format!(
-        "# HELP quorate_backup_age_seconds Age of the newest entry that can be restored.\n\
+        "# HELP quorate_backup_age_seconds Time for which the archive may lack commands.\n\
          # TYPE quorate_backup_age_seconds gauge\n\
          quorate_backup_age_seconds {age}\n\
          # HELP quorate_backup_last_index Index of the newest entry that can be restored.\n\

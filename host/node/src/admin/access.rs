@@ -180,7 +180,8 @@ impl AuditLine {
         // Strangers can send requests to `listen.health`, but only for paths that do not exist.
         let without_effect = [StatusCode::NOT_FOUND, StatusCode::METHOD_NOT_ALLOWED];
         // A backup asks every few seconds, also if there are no new entries.
-        let is_empty_read = self.method == Method::GET && parts.status == StatusCode::NO_CONTENT;
+        let is_empty_read = self.path == "/v1/log"
+            && [StatusCode::NO_CONTENT, StatusCode::GATEWAY_TIMEOUT].contains(&parts.status);
         self.is_needed = !without_effect.contains(&parts.status) && !is_empty_read;
         // These responses are in memory already.
         let body = to_bytes(body, usize::MAX).await.unwrap_or_default();

@@ -21,8 +21,10 @@ use crate::raft_group::RaftGroup;
 #[derive(Debug)]
 pub enum LogPart {
     Entries(Segment),
-    /// The entry at this index is not applied yet.
-    Nothing,
+    /// The cluster has no entry at this index yet, and the one before it is its last. Only a leader knows that.
+    End,
+    /// This node has not applied the entry at this index.
+    NotApplied,
     Purged,
 }
 
@@ -49,7 +51,11 @@ pub(super) async fn log(
             let body = admin.driver.blocking(move || segment.encode()).await;
             Ok(([(header::CONTENT_TYPE, "application/octet-stream")], body).into_response())
         }
-        LogPart::Nothing => Ok(StatusCode::NO_CONTENT.into_response()),
+        LogPart::End => Ok(StatusCode::NO_CONTENT.into_response()),
+        LogPart::NotApplied => {
+            let message = format!("entry {from} is not applied yet");
+            Err(HttpError::new(StatusCode::GATEWAY_TIMEOUT, ErrorCode::NotAppliedYet, message))
+        }
         LogPart::Purged => {
             let message = format!("entry {from} was purged from the log");
             let error = HttpError::new(StatusCode::GONE, ErrorCode::LogPurged, message);
@@ -67,7 +73,8 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     let (log, apply_status) = (group.log(), group.apply_status());
     let last = *apply_status.applied().borrow();
     let Some(applied) = group.state().applied().filter(|_| from <= last) else {
-        return Ok(LogPart::Nothing);
+        let leads = group.gateway().is_serving() && group.health().problem.is_none();
+        return Ok(if leads && from == last + 1 { LogPart::End } else { LogPart::NotApplied });
     };
     // After the install of a snapshot, and until the purge, the log may have entries that never committed.
     // If it has the applied entry, all before it are committed too (Raft's log matching).

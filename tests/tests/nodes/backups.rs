@@ -1,0 +1,441 @@
+//! Continuous backups of a cluster, and replays of their archives.
+
+mod fixture;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join;
+use quorate_backup::compare::{Candidate, Difference, Summary, compare};
+use quorate_backup::history::{Change, history};
+use quorate_backup::{Cause, Error, Replay, verify};
+use quorate_core::apply::{Skip, SkipScope};
+use quorate_core::entry::{KeyedCommandHeader, Operation};
+use quorate_core::{query, stored_modules};
+use quorate_gateway::client_socket::Caller;
+use quorate_gateway::genesis::Genesis;
+use quorate_protocol::v2::KeyLifetime;
+use quorate_storage::segment::Segment;
+use quorate_tests::tally::Tally;
+use tokio::time::sleep;
+
+use self::fixture::Backup;
+use crate::memory::steps::{StepModule, step_module};
+use crate::memory::{Cluster, limits, wait_until};
+
+/// Starts a cluster with `module`, and takes the first snapshot of its backup.
+async fn start_with(module: Vec<u8>, log_keep_bytes: u64) -> (Cluster, Backup) {
+    let cluster = Cluster::start_with(move |_, setup| {
+        setup.environment.genesis = Arc::new(Genesis::new(limits(), module.clone()));
+        setup.settings.log_keep_bytes = log_keep_bytes;
+        setup.settings.tuning.log_entries_kept_min = 8;
+    })
+    .await;
+    cluster.wait_until_equal().await;
+    let backup = Backup::new(&cluster);
+    backup.copy(&cluster, 3).await;
+    (cluster, backup)
+}
+
+async fn start() -> (Cluster, Backup) {
+    start_with(Tally::new(1, 1).wasm(), 1 << 30).await
+}
+
+/// Returns the index of the entry.
+async fn propose(cluster: &Cluster, operation: Operation) -> u64 {
+    let host = &cluster.hosts[&cluster.leader().await];
+    let applied = host.group.consensus().propose_operations(host.driver.wall_us(), vec![operation]);
+    applied.await.unwrap().index
+}
+
+/// Sends a command of the client `shop`, and returns the index of its entry.
+async fn call(cluster: &Cluster, payload: &[u8]) -> u64 {
+    let host = &cluster.hosts[&cluster.leader().await];
+    let module = query::active_module(&*host.group.state().view()).unwrap().unwrap().hash;
+    let header = KeyedCommandHeader {
+        key: host.driver.random(),
+        lifetime: KeyLifetime::Minutes,
+        fingerprint: [0; 16],
+        module,
+        session: None,
+        client: "shop".to_owned(),
+    };
+    propose(cluster, Operation::KeyedCommand { header, payload: payload.to_vec() }).await
+}
+
+/// Returns the index of the activation, after the migration has ended.
+async fn deploy(cluster: &Cluster, code: &[u8]) -> u64 {
+    let state = cluster.hosts[&cluster.leader().await].group.state();
+    let expected = query::active_module(&*state.view()).unwrap().map(|active| active.hash);
+    let hash = stored_modules::hash_of(code);
+    propose(cluster, stored_modules::store_chunk(hash, code, 0).unwrap()).await;
+    let index = propose(cluster, Operation::Activate { expected, hash, argument: vec![] }).await;
+    wait_until("the migration ends", || query::migration(&*state.view()).unwrap().is_none()).await;
+    assert_eq!(query::active_module(&*state.view()).unwrap().unwrap().hash, hash);
+    index
+}
+
+/// Archives a command in a segment of its own, and returns its index.
+async fn call_and_copy(cluster: &Cluster, backup: &Backup) -> u64 {
+    let index = call(cluster, b"a").await;
+    backup.copy(cluster, 3).await;
+    index
+}
+
+async fn changes(backup: &Backup, key: &[u8]) -> Vec<Change> {
+    let mut changes = Vec::new();
+    let show = |change| {
+        changes.push(change);
+        Ok::<(), Error>(())
+    };
+    history(&backup.archive().await, backup, &[key.to_vec()], 0, show).await.unwrap();
+    changes
+}
+
+async fn differences(backup: &Backup, module: &Tally) -> Result<(Summary, Vec<Difference>), Error> {
+    let (code, mut found) = (module.wasm(), Vec::new());
+    let show = |difference| {
+        found.push(difference);
+        Ok::<(), Error>(())
+    };
+    let candidate = Candidate { code: &code, argument: &[] };
+    let summary = compare(&backup.archive().await, backup, candidate, 0, show).await?;
+    Ok((summary, found))
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_entry_can_be_extracted_after_leader_changes_and_a_deployment() {
+    let (mut cluster, backup) = start().await;
+    call_and_copy(&cluster, &backup).await;
+    let old = cluster.leader().await;
+    let disk = cluster.kill_node(old).await;
+    call_and_copy(&cluster, &backup).await;
+    deploy(&cluster, &Tally::second().wasm()).await;
+    cluster.start_node(old, disk).await;
+    cluster.make_leader(old).await;
+    let last = call_and_copy(&cluster, &backup).await;
+
+    let span = backup.archive().await.newest().unwrap();
+    assert!(span.last >= last && span.snapshots == 1, "{span:?}");
+    for index in span.first..=span.last {
+        backup.check(&cluster, index).await;
+    }
+    assert!(matches!(backup.extract(span.last + 1).await, Err(Error::Incomplete(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn time_selects_the_last_entry_before_it() {
+    let (cluster, backup) = start().await;
+    for _ in 0..3 {
+        call(&cluster, b"a").await;
+        sleep(Duration::from_secs(1)).await;
+    }
+    backup.copy(&cluster, 3).await;
+    let (archive, second) =
+        (backup.archive().await, changes(&backup, b"aa").await.remove(1).origin);
+    assert_eq!(archive.entry_at(second.time_us).await.unwrap(), second.index);
+    assert_eq!(archive.entry_at(second.time_us - 1).await.unwrap(), second.index - 1);
+    let span = archive.newest().unwrap();
+    for outside in [span.from_us - 1, span.to_us + 1] {
+        assert!(matches!(archive.entry_at(outside).await, Err(Error::Incomplete(_))));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
+    let (cluster, mut backup) = start().await;
+    backup.policy.keep = Duration::from_secs(20);
+    let mut previous = call_and_copy(&cluster, &backup).await;
+    for moment in 0.. {
+        // Each round has a segment, a snapshot, and objects to delete.
+        sleep(backup.policy.keep).await;
+        let index = call(&cluster, b"a").await;
+        backup.store.moments_left.set(Some(moment));
+        backup.copy(&cluster, 5).await;
+        let was_killed = backup.store.moments_left.take() == Some(0);
+        verify(&backup.archive().await, &backup, true).await.unwrap();
+        backup.copy(&cluster, 5).await;
+        let span = backup.archive().await.newest().unwrap();
+        assert!(
+            span.to_us - span.from_us >= backup.policy.keep.as_micros() as u64,
+            "{moment}: {span:?}"
+        );
+        assert!(span.snapshots <= 3, "{moment}: {span:?}");
+        backup.check(&cluster, span.first.max(previous)).await;
+        backup.check(&cluster, index).await;
+        previous = index;
+        if !was_killed {
+            assert!(moment > 10, "nothing was deleted");
+            break;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clock_that_jumps_ahead_deletes_nothing() {
+    let (cluster, mut backup) = start().await;
+    backup.policy.log_bytes_max = 0;
+    call(&cluster, &[b'x'; 20_000]).await;
+    backup.copy(&cluster, 5).await;
+    let before = backup.archive().await.newest().unwrap();
+    assert_eq!(before.snapshots, 2);
+    backup.driver.shift_wall_clock(1000 * 3_600_000_000);
+    backup.copy(&cluster, 5).await;
+    assert_eq!(backup.archive().await.newest().unwrap().first, before.first);
+
+    backup.policy.snapshots_max = 1;
+    backup.copy(&cluster, 5).await;
+    assert_eq!(backup.store.paths("/snapshots/").len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn age_grows_only_while_commands_may_be_missing() {
+    const STEP: Duration = Duration::from_secs(10);
+    let (cluster, backup) = start().await;
+    let age = || backup.status.borrow().newest.unwrap().age(&backup.driver);
+    let outage = async {
+        sleep(3 * STEP).await;
+        assert!(age() < STEP, "an idle cluster is no alarm");
+        backup.store.is_unreachable.set(true);
+        call(&cluster, b"a").await;
+        sleep(3 * STEP).await;
+        assert!(age() > 2 * STEP && backup.status.borrow().failures > 0);
+        backup.store.is_unreachable.set(false);
+        sleep(STEP).await;
+        assert!(age() < STEP);
+        // No node knows any more if the others have gone on.
+        cluster.hosts.keys().for_each(|node| cluster.network.isolate(*node));
+        sleep(3 * STEP).await;
+        assert!(age() > 2 * STEP);
+    };
+    join(backup.copy(&cluster, 11 * STEP.as_secs()), outage).await;
+    verify(&backup.archive().await, &backup, true).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn emptied_archive_gets_a_new_snapshot() {
+    let (cluster, backup) = start().await;
+    let mistake = async {
+        sleep(Duration::from_secs(2)).await;
+        backup.store.objects.borrow_mut().clear();
+        call(&cluster, b"a").await
+    };
+    let ((), index) = join(backup.copy(&cluster, 10), mistake).await;
+    backup.check(&cluster, index).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_copiers_do_no_harm() {
+    let (cluster, backup) = start().await;
+    let second = async {
+        sleep(Duration::from_millis(500)).await;
+        backup.copy(&cluster, 8).await;
+    };
+    let load = async {
+        for _ in 0..20 {
+            call(&cluster, b"a").await;
+            sleep(Duration::from_millis(300)).await;
+        }
+    };
+    join(join(backup.copy(&cluster, 9), second), load).await;
+    verify(&backup.archive().await, &backup, true).await.unwrap();
+    assert_eq!(changes(&backup, b"aa").await.len(), 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn damaged_missing_and_foreign_objects_are_named() {
+    let (cluster, backup) = start().await;
+    let mut last = 0;
+    for _ in 0..3 {
+        last = call_and_copy(&cluster, &backup).await;
+    }
+    let sound = backup.store.objects.borrow().clone();
+    let segments = backup.store.paths("/log/");
+    let (segment, part) = (&segments[segments.len() - 2], &backup.store.paths("/snapshots/")[0]);
+    let flipped = |path: &String| {
+        let mut bytes = sound[path].to_vec();
+        bytes[70] ^= 1;
+        Some(Bytes::from(bytes))
+    };
+    let changed = |change: fn(&mut Segment)| {
+        let mut changed = Segment::decode(&sound[segment]).unwrap();
+        change(&mut changed);
+        Some(Bytes::from(changed.encode()))
+    };
+    let skip = |segment: &mut Segment| {
+        let skips = &mut segment.entries.last_mut().unwrap().skips;
+        skips.push(Skip { position: 0, scope: SkipScope::Operation });
+    };
+    let copy = format!("{segment}1");
+    for (path, content, problem) in [
+        (segment, flipped(segment), "checksum"),
+        (segment, Some(sound[segment].slice(..50)), "checksum"),
+        (segment, None, "missing"),
+        (segment, Some(sound[&segments[0]].clone()), "has the entries"),
+        (segment, changed(skip), "other data"),
+        (&copy, changed(|segment| segment.cluster = [7; 16]), "belongs to cluster 0707"),
+        (part, flipped(part), "damaged"),
+        (part, None, "missing"),
+    ] {
+        // The name of a missing segment is known only up to its first entry.
+        let name = if content.is_none() { path.split('-').next().unwrap() } else { path };
+        let mut objects = sound.clone();
+        objects.remove(path);
+        objects.extend(content.map(|content| (path.clone(), content)));
+        backup.store.objects.replace(objects);
+        let verified = verify(&backup.archive().await, &backup, false).await;
+        for error in [verified.unwrap_err(), backup.extract(last).await.unwrap_err()] {
+            let text = error.to_string();
+            assert!(matches!(error, Error::Damaged { .. }), "{text}");
+            assert!(text.starts_with(name) && text.contains(problem), "{name}, {problem}: {text}");
+        }
+    }
+
+    // A copier that starts fills a hole from the log of the nodes.
+    backup.store.objects.replace(sound.clone());
+    backup.store.objects.borrow_mut().remove(segment);
+    backup.copy(&cluster, 3).await;
+    verify(&backup.archive().await, &backup, true).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_of_a_leader_that_is_cut_off_are_not_archived() {
+    let (cluster, backup) = start().await;
+    cluster.make_leader(1).await;
+    let (client, _) = cluster.create_session().await;
+    let end = cluster.hosts[&1].last_entry();
+    cluster.network.isolate(1);
+    client.command(1, b"lost".to_vec()).await;
+    wait_until("the leader has the entry", || cluster.hosts[&1].last_entry() > end).await;
+    backup.copy(&cluster, 10).await;
+    cluster.network.heal();
+    cluster.new_leader(1).await;
+    wait_until("the old leader stops serving", || !cluster.hosts[&1].is_serving()).await;
+    let last = call_and_copy(&cluster, &backup).await;
+
+    backup.check(&cluster, last).await;
+    let objects = backup.store.objects.borrow();
+    assert!(objects.values().all(|bytes| bytes.windows(4).all(|text| text != b"lost")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
+    let (cluster, backup) = start_with(Tally::new(1, 1).wasm(), 1).await;
+    let early = call_and_copy(&cluster, &backup).await;
+    let lost = call(&cluster, b"a").await;
+    for _ in 0..20 {
+        call(&cluster, b"a").await;
+    }
+    let is_purged = || cluster.hosts.values().all(|host| host.first_entry() > lost + 1);
+    wait_until("the log is purged", is_purged).await;
+    backup.copy(&cluster, 5).await;
+    let late = call_and_copy(&cluster, &backup).await;
+
+    let archive = backup.archive().await;
+    let (gaps, spans) = (archive.catalog.gaps(), archive.catalog.spans());
+    assert!(gaps.len() == 1 && gaps[0].contains(&lost), "{gaps:?}");
+    assert_eq!(backup.status.borrow().gaps, 1);
+    backup.check(&cluster, early).await;
+    backup.check(&cluster, late).await;
+    assert!(matches!(backup.extract(lost).await, Err(Error::Incomplete(_))));
+    let in_gap = spans[0].to_us + 1;
+    assert!(matches!(archive.entry_at(in_gap).await, Err(Error::Incomplete(_))));
+    verify(&archive, &backup, false).await.unwrap();
+    assert!(matches!(verify(&archive, &backup, true).await, Err(Error::Incomplete(_))));
+    for since in [0, in_gap] {
+        let searched = history(&archive, &backup, &[], since, |_| Ok::<(), Error>(())).await;
+        assert_eq!(searched.unwrap().len(), 2, "the caller must learn of the gap");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones() {
+    // This version writes the count, and then traps if the count has become 3.
+    let step = "(block (result i64)
+        (if (i64.eq (i64.load (i32.const 2048)) (i64.const 2))
+          (then (call $put (i32.const 65597) (i32.const 2) (i32.const 256) (i32.const 8)) unreachable))
+        (i64.const 1))";
+    let (cluster, backup) = start_with(Tally { step, ..Tally::new(1, 1) }.wasm(), 1 << 30).await;
+    let caller = Caller { name: "billing".to_owned(), may_command: true, may_query: true };
+    let mut client = cluster.connect_as(caller).await;
+    client.create().await;
+    for (request, name) in [(1, b"b"), (2, b"a"), (3, b"b"), (4, b"a"), (5, b"a"), (9, b"a")] {
+        client.command(request, name.to_vec()).await;
+    }
+    sleep(Duration::from_secs(1)).await;
+    let activation = deploy(&cluster, &Tally::second().wasm()).await;
+    backup.copy(&cluster, 3).await;
+
+    let changes = changes(&backup, b"aa").await;
+    let counts: Vec<_> = changes.iter().map(|it| it.value.as_ref().map(|it| it[0])).collect();
+    assert_eq!(counts, [Some(1), Some(2), None]);
+    let [first, second, moved] = [0, 1, 2].map(|number| &changes[number].origin);
+    assert_eq!((first.index, first.position + 2), (second.index, second.position));
+    assert_eq!((first.caller.as_deref(), &*first.command), (Some("billing"), "61"));
+    assert_eq!((moved.index, moved.cause), (activation, Cause::Deployment));
+}
+
+#[tokio::test(start_paused = true)]
+async fn state_in_a_migration_names_its_activation() {
+    let module = |version, steps| {
+        step_module(StepModule { version, steps, traps_at: None, sets_timer: false })
+    };
+    let (cluster, backup) = start_with(module(1, 0), 1 << 30).await;
+    let activation = deploy(&cluster, &module(2, 5)).await;
+    backup.copy(&cluster, 3).await;
+    let archive = backup.archive().await;
+    let last = archive.newest().unwrap().last;
+    for (index, began) in [(activation - 1, None), (activation + 2, Some(activation)), (last, None)]
+    {
+        let export = Replay::up_to(&archive, &backup, index).await.unwrap().export().await.unwrap();
+        assert_eq!((export.migration_began, export.is_hash_checked), (began, true), "{index}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn state_without_a_later_hash_is_not_called_checked() {
+    let (cluster, backup) = start().await;
+    let index = call_and_copy(&cluster, &backup).await;
+    for path in backup.store.paths("/log/") {
+        let mut objects = backup.store.objects.borrow_mut();
+        let segment = Segment { hash: None, ..Segment::decode(&objects[&path]).unwrap() };
+        objects.insert(path, segment.encode().into());
+    }
+    let archive = backup.archive().await;
+    let export = Replay::up_to(&archive, &backup, index).await.unwrap().export().await.unwrap();
+    assert!(!export.is_hash_checked);
+    assert!(verify(&archive, &backup, false).await.unwrap().hash_checked < index);
+}
+
+#[tokio::test(start_paused = true)]
+async fn comparison_shows_each_different_answer() {
+    let (cluster, backup) = start().await;
+    let (mut client, _) = cluster.create_session().await;
+    client.call(1, b"a".to_vec()).await;
+    let second = call(&cluster, b"a").await;
+    call(&cluster, b"b").await;
+    backup.copy(&cluster, 3).await;
+
+    // Both have other keys than the active module, so they need their migration.
+    let same = Tally { version: 1, ..Tally::second() };
+    let (summary, found) = differences(&backup, &same).await.unwrap();
+    assert_eq!((summary.compared, summary.differing, found), (4, 0, vec![]));
+    let step = "(i64.add (i64.load (i32.const 2048)) (i64.const 1))";
+    let (summary, found) = differences(&backup, &Tally { step, ..same.clone() }).await.unwrap();
+    let [Difference { origin, was, would }] = &*found else { panic!("{found:?}") };
+    assert_eq!(
+        (summary.differing, origin.index, origin.caller.as_deref()),
+        (1, second, Some("shop"))
+    );
+    assert_eq!((&**was, &**would), ("010200000000000000", "010300000000000000"));
+    let refused = differences(&backup, &Tally { migrate: "unreachable", ..same.clone() }).await;
+    assert!(matches!(refused, Err(Error::NotActivated(_))), "{refused:?}");
+
+    // Version 3 can replace only the module that is deployed now.
+    deploy(&cluster, &same.wasm()).await;
+    call_and_copy(&cluster, &backup).await;
+    let third = Tally { migrates_from: vec![2], ..Tally::new(1, 3) };
+    let (summary, _) = differences(&backup, &third).await.unwrap();
+    assert_eq!((summary.skipped, summary.compared, summary.differing), (4, 1, 0));
+}
