@@ -12,7 +12,7 @@ use quorate_tests::tally::Tally;
 use quorate_tests::{DEADLINE, free_ports};
 use serde_json::{Value, json};
 
-use crate::dev::{interrupt, start};
+use crate::dev::{Dev, interrupt, start, start_with};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 /// Has the module tally: sessions, a migration to its second version, and two snapshots.
@@ -81,7 +81,23 @@ impl Run {
     }
 }
 
+/// Starts a cluster with the module tally, which compiles quickly.
+fn start_tally(folder: &Path) -> Dev {
+    let module = folder.join("tally.wasm");
+    fs::write(&module, Tally::new(1, 1).wasm()).unwrap();
+    start_with(Command::new(QUORATE), 1, &["--module", module.to_str().unwrap()])
+}
+
 #[test]
+fn history_of_dev_has_a_command_at_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let dev = start_tally(folder.path());
+    let called = dev.json(&["call", "--hex", "61"]);
+    assert_eq!(dev.json(&["backup", "history", "-", "aa"])["index"], called["commit-index"]);
+}
+
+#[test]
+#[ignore = "soak"]
 fn dev_shows_who_deleted_a_key_and_the_data_before() {
     let (dev, folder) = (start(1), tempfile::tempdir().unwrap());
     dev.json(&["call", "set", "key=color", "value=red"]);
@@ -104,12 +120,13 @@ fn dev_shows_who_deleted_a_key_and_the_data_before() {
 
 #[test]
 fn run_copies_until_sigterm_and_keeps_clusters_apart() {
-    let (dev, folder) = (start(1), tempfile::tempdir().unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let dev = start_tally(folder.path());
     let archive = folder.path().join("new/archive");
     let archive = archive.to_str().unwrap();
     let mut run = Run::start(&dev.endpoint, archive);
     run.wait_until_at_least("last_index", 1.0);
-    let set = dev.json(&["call", "set", "key=a", "value=1"]);
+    let set = dev.json(&["call", "--hex", "61"]);
     run.wait_until_at_least("last_index", set["commit-index"].as_str().unwrap().parse().unwrap());
     assert!(run.metric("age_seconds").unwrap().is_finite());
     interrupt("-TERM", &run.child);

@@ -26,13 +26,14 @@ impl Drop for Dev {
 }
 
 pub(crate) fn start(nodes: u16) -> Dev {
-    start_with(Command::new(QUORATE), nodes)
+    start_with(Command::new(QUORATE), nodes, &[])
 }
 
-fn start_with(mut quorate: Command, nodes: u16) -> Dev {
+pub(crate) fn start_with(mut quorate: Command, nodes: u16, flags: &[&str]) -> Dev {
     let port = free_ports();
     let mut child = quorate
         .args(["dev", "--nodes", &nodes.to_string(), "--client-port", &port.to_string()])
+        .args(flags)
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -155,7 +156,7 @@ fn check_cleanup_after(signal: &str) {
     let mut quorate = Command::new("env");
     quorate.args(["--default-signal=HUP,QUIT", QUORATE]);
     quorate.env("TMPDIR", folder.path()).current_dir(folder.path());
-    let dev = start_with(quorate, 1);
+    let dev = start_with(quorate, 1, &[]);
     assert_eq!(entries(), 1);
     assert_eq!(dev.stop(signal), Some(0));
     assert_eq!(entries(), 0);
