@@ -113,7 +113,12 @@ impl Archive<'_> {
     }
 
     fn without_snapshot(&self) -> Error {
-        Error::Incomplete(format!("{}/snapshots has no complete snapshot", self.cluster))
+        match self.catalog.missing_part() {
+            Some(part) => self.damaged(part, "it is missing"),
+            None => {
+                Error::Incomplete(format!("{}/snapshots has no complete snapshot", self.cluster))
+            }
+        }
     }
 
     fn lacks(&self, what: &str) -> Error {

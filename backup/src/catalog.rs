@@ -15,6 +15,8 @@ pub struct Catalog {
     /// With their lengths in bytes. Includes the parts of unfinished uploads.
     pub(crate) parts: BTreeMap<(Upload, u64), u64>,
     pub(crate) snapshots: BTreeSet<SnapshotName>,
+    /// Snapshots that were complete, with the number of a part that is missing now. They restore nothing.
+    pub(crate) broken: BTreeMap<SnapshotName, u64>,
 }
 
 /// A snapshot and the entries that follow it without a gap. The state at each of them can be restored.
@@ -43,7 +45,25 @@ impl Catalog {
             }
         };
         store.list(&mut add).await.map_err(|error| Error::store("list", "the archive", error))?;
+        catalogs.values_mut().for_each(Self::find_broken);
         Ok(catalogs)
+    }
+
+    fn find_broken(&mut self) {
+        self.snapshots.retain(|snapshot| {
+            let is_missing = |number: &u64| !self.parts.contains_key(&(snapshot.upload, *number));
+            let missing = (0..snapshot.parts).find(is_missing);
+            self.broken.extend(missing.map(|number| (*snapshot, number)));
+            missing.is_none()
+        });
+    }
+
+    /// Returns a missing part of the newest snapshot.
+    pub(crate) fn missing_part(&self) -> Option<Name> {
+        let (broken, number) = self.broken.last_key_value()?;
+        let is_newest =
+            self.snapshots.last().is_none_or(|it| it.upload.index < broken.upload.index);
+        is_newest.then_some(Name::Part(broken.upload, *number))
     }
 
     pub(crate) fn add(&mut self, name: Name, bytes: u64) {
@@ -58,7 +78,10 @@ impl Catalog {
         match name {
             Name::Segment(segment) => drop(self.segments.remove(&segment)),
             Name::Part(upload, number) => drop(self.parts.remove(&(upload, number))),
-            Name::Snapshot(snapshot) => drop(self.snapshots.remove(&snapshot)),
+            Name::Snapshot(snapshot) => {
+                self.snapshots.remove(&snapshot);
+                self.broken.remove(&snapshot);
+            }
         }
     }
 
@@ -112,7 +135,8 @@ impl Catalog {
     /// Returns the objects that are needed only for states before the snapshot at `index`. Deleting them in
     /// this order never leaves a snapshot without its parts or its log.
     pub(crate) fn before(&self, index: u64) -> Vec<Name> {
-        let snapshots = self.snapshots.iter().filter(|it| it.upload.index < index);
+        let snapshots =
+            self.snapshots.iter().chain(self.broken.keys()).filter(|it| it.upload.index < index);
         let parts = self.parts.keys().filter(|(upload, _)| upload.index < index);
         let segments = self.segments.keys().filter(|it| it.last <= index);
         (snapshots.copied().map(Name::Snapshot))

@@ -264,6 +264,7 @@ impl ClusterCopy<'_> {
         let log_bytes: u64 = catalog.segments_after(snapshot.upload.index).map(|it| it.1).sum();
         let age = Duration::from_micros(span.to_us.saturating_sub(snapshot.time_us));
         span.last + 1 < next
+            || catalog.missing_part().is_some()
             || age >= SNAPSHOT_INTERVAL.min(policy.keep)
             || log_bytes > policy.log_bytes_max.max(catalog.bytes_of(snapshot))
     }
@@ -361,6 +362,9 @@ impl ClusterCopy<'_> {
         let mut listed = listed.remove(&self.cluster).unwrap_or_default();
         // The list may lack the segments that were written meanwhile.
         listed.segments.extend(self.catalog.borrow().segments_after(copied_since));
+        if let Some(part) = listed.missing_part() {
+            self.copier.note_failure(&Error::damaged(part.path(self.cluster), "it is missing"));
+        }
         self.catalog.replace(listed);
         self.publish();
         Ok(())

@@ -2,6 +2,7 @@
 
 use crate::archive::Archive;
 use crate::error::{Error, Result};
+use crate::names::Name;
 use crate::replay::Replay;
 use crate::scratch::Host;
 
@@ -23,6 +24,11 @@ pub struct Verified {
 /// If an object is damaged or missing. With `is_all`, also if there is a gap.
 pub async fn verify(archive: &Archive<'_>, host: &dyn Host, is_all: bool) -> Result<Verified> {
     let (newest, spans) = (archive.newest()?, archive.catalog.spans());
+    let any = archive.catalog.broken.first_key_value().filter(|_| is_all);
+    let any = any.map(|(snapshot, number)| Name::Part(snapshot.upload, *number));
+    if let Some(part) = archive.catalog.missing_part().or(any) {
+        return Err(archive.damaged(part, "it is missing"));
+    }
     let (last, time_us) = (newest.last, newest.to_us);
     let mut verified = Verified { first: last, last, time_us, hash_checked: 0, snapshots: 0 };
     let count = if is_all { usize::MAX } else { 1 };

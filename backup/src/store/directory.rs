@@ -37,6 +37,9 @@ impl Directory {
     /// If no file can be written there.
     pub fn create(root: &Path) -> io::Result<Self> {
         let root = std::path::absolute(root)?;
+        if root.is_file() {
+            return Err(ErrorKind::NotADirectory.into());
+        }
         let incoming = root.join(INCOMING);
         create_durably(&incoming)?;
         NamedTempFile::new_in(&incoming)?;

@@ -14,10 +14,11 @@ use clap::Subcommand;
 use quorate_backup::Error;
 
 use self::replay::on_module_thread;
-use crate::client::online;
+use crate::client::{block_on, online};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
+use crate::terminal::output::log_to_stderr_with;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -43,7 +44,10 @@ pub(crate) enum BackupCommand {
 
 pub(crate) fn run(command: &BackupCommand, options: &GlobalArgs) -> Result {
     match command {
-        BackupCommand::Run(args) => online(run::run(args, options), options),
+        BackupCommand::Run(args) => {
+            log_to_stderr_with(options, "quorate_backup=info");
+            block_on(run::run(args, options), options)
+        }
         BackupCommand::List(args) => online(list::run(args, options), options),
         BackupCommand::Extract(args) => on_module_thread(|| extract::run(args, options), options),
         BackupCommand::Verify(args) => on_module_thread(|| verify::run(args, options), options),
@@ -57,9 +61,8 @@ impl From<Error> for CliError {
         let refused = |slug| Self::new(Exit::REFUSED, slug, error.to_string());
         match error {
             Error::Store { .. } => refused(Slug::ArchiveUnreachable),
-            Error::Damaged { .. } => refused(Slug::ArchiveDamaged).hint(
-                "earlier entries may still be extracted, and so may those after the next snapshot",
-            ),
+            Error::Damaged { .. } => refused(Slug::ArchiveDamaged)
+                .hint("`quorate explain archive-damaged` says what can be saved"),
             Error::Incomplete(_) => refused(Slug::ArchiveIncomplete),
             Error::Cluster(_) => refused(Slug::Unreachable).with_exit(Exit::UNREACHABLE),
             Error::NotActivated(_) => {

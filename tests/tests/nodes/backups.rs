@@ -297,6 +297,13 @@ async fn damaged_missing_and_foreign_objects_are_named() {
     backup.store.objects.borrow_mut().remove(segment);
     backup.copy(&cluster, 3).await;
     verify(&backup.archive().await, &backup, true).await.unwrap();
+
+    // A snapshot without its part does not count, and is replaced.
+    backup.store.objects.borrow_mut().remove(part);
+    assert_eq!(backup.archive().await.catalog.spans(), []);
+    backup.copy(&cluster, 3).await;
+    assert!(backup.status.borrow().failures > 0);
+    backup.check(&cluster, last).await;
 }
 
 #[tokio::test(start_paused = true)]

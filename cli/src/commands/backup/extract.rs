@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_backup::{Export, Replay};
+use quorate_backup::{Error, Export, Replay};
 use quorate_node::rfc3339;
 use serde::Serialize;
 
@@ -74,7 +74,12 @@ pub(crate) async fn run(args: &BackupExtractArgs, options: &GlobalArgs) -> Resul
     let store = args.archive.store(options).await?;
     let archive = args.archive.archive(&*store).await?;
     let index = match (args.at, args.before.map(|index| index - 1).or(args.entry)) {
-        (Some(time_us), _) => archive.entry_at(time_us).await?,
+        (Some(time_us), _) => archive.entry_at(time_us).await.map_err(|error| match error {
+            Error::Incomplete(_) => {
+                CliError::from(error).hint("for the newest state, leave out --at")
+            }
+            error => error.into(),
+        })?,
         (None, Some(index)) => index,
         (None, None) => archive.newest()?.last,
     };

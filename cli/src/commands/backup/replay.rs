@@ -117,7 +117,7 @@ pub(super) fn parse_time(text: &str) -> Result<u64, &'static str> {
 pub(super) fn describe(searched: &[RangeInclusive<u64>]) -> String {
     let describe = |range: &RangeInclusive<u64>| format!("{}..{}", range.start(), range.end());
     match searched.iter().filter(|it| !it.is_empty()).map(describe).collect::<Vec<_>>() {
-        ranges if ranges.is_empty() => "no entries".to_owned(),
+        ranges if ranges.is_empty() => "an archive without entries after --since".to_owned(),
         ranges => format!("entries {}", ranges.join(", ")),
     }
 }
