@@ -16,11 +16,6 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// `WouldBlock` if another process has the file open, or any I/O error.
     fn open_database(&self, name: &str) -> io::Result<Box<dyn StorageBackend>>;
 
-    /// Returns true if files lie in blocks that a file system allocates at their first write.
-    fn has_blocks(&self) -> bool {
-        false
-    }
-
     /// Creates an empty file for writing. Replaces an existing file.
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
 

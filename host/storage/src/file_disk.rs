@@ -103,10 +103,6 @@ impl Disk for FileDisk {
         Ok(Box::new(FileBackend::new(file)))
     }
 
-    fn has_blocks(&self) -> bool {
-        true
-    }
-
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true);

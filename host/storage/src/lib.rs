@@ -17,7 +17,6 @@ pub mod reserve;
 pub mod segment;
 pub mod skips;
 pub mod state;
-mod unwritten;
 
 /// Identity of a data directory. Both redb files contain it, and each start compares them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -9,25 +9,19 @@ use std::io;
 use std::ops::{Bound, Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use parking_lot::Mutex;
 use redb::{BackendError, DatabaseError, StorageBackend};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::unwritten::{UnwrittenParts, fill_part};
-
 /// Opens a database, or creates it if `backend` is empty. `check_integrity` reads the whole file.
-/// `writes_ahead` makes small transactions faster: see [`unwritten`](crate::unwritten).
 pub(super) fn open(
     backend: Box<dyn StorageBackend>,
     cache_bytes: usize,
     check_integrity: bool,
-    writes_ahead: bool,
 ) -> Result<Guarded<redb::Database>, DatabaseError> {
-    let unwritten = writes_ahead.then(Mutex::default);
     let database = redb::Builder::new()
         .set_cache_size(cache_bytes)
         .set_check_integrity_on_open(check_integrity)
-        .create_with_backend(BoxedBackend { file: backend, unwritten })?;
+        .create_with_backend(BoxedBackend(backend))?;
     Ok(Guarded(Some(database)))
 }
 
@@ -99,50 +93,35 @@ impl<T> fmt::Debug for Guarded<T> {
 
 /// redb takes a backend by its type only, so this makes one type of all backends.
 #[derive(Debug)]
-struct BoxedBackend {
-    file: Box<dyn StorageBackend>,
-    /// `None` if nothing is written ahead.
-    unwritten: Option<Mutex<UnwrittenParts>>,
-}
+struct BoxedBackend(Box<dyn StorageBackend>);
 
 impl StorageBackend for BoxedBackend {
     fn len(&self) -> Result<u64, BackendError> {
-        self.file.len()
+        self.0.len()
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
-        self.file.read(offset, out)
+        self.0.read(offset, out)
     }
 
     fn set_len(&self, length: u64) -> Result<(), BackendError> {
-        let Some(unwritten) = &self.unwritten else { return self.file.set_len(length) };
-        let mut unwritten = unwritten.lock();
-        let old = self.file.len()?;
-        self.file.set_len(length)?;
-        unwritten.resize(old, length);
-        Ok(())
+        self.0.set_len(length)
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
-        self.file.sync_data()
+        self.0.sync_data()
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> Result<(), BackendError> {
-        if let Some(mut unwritten) = self.unwritten.as_ref().map(Mutex::lock) {
-            while let Some(part) = unwritten.take_within(&(offset..offset + bytes.len() as u64)) {
-                // A nearly full disk may have room for `bytes`, and not for the whole part.
-                let _ = fill_part(&*self.file, part);
-            }
-        }
-        self.file.write(offset, bytes)
+        self.0.write(offset, bytes)
     }
 
     fn close(&self) -> Result<(), BackendError> {
-        self.file.close()
+        self.0.close()
     }
 
     fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.file.try_lock_range(start, end)
+        self.0.try_lock_range(start, end)
     }
 
     fn try_lock_shared_range(
@@ -150,22 +129,22 @@ impl StorageBackend for BoxedBackend {
         start: Bound<u64>,
         end: Bound<u64>,
     ) -> Result<bool, BackendError> {
-        self.file.try_lock_shared_range(start, end)
+        self.0.try_lock_shared_range(start, end)
     }
 
     fn lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.file.lock_range(start, end)
+        self.0.lock_range(start, end)
     }
 
     fn lock_shared_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.file.lock_shared_range(start, end)
+        self.0.lock_shared_range(start, end)
     }
 
     fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
-        self.file.unlock_range(start, end)
+        self.0.unlock_range(start, end)
     }
 
     fn query_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
-        self.file.query_lock_range(start, end)
+        self.0.query_lock_range(start, end)
     }
 }

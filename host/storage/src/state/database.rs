@@ -124,7 +124,7 @@ impl Database {
     ) -> Result<Self, OpenError> {
         let backend = disk.open_database(name).map_err(|source| OpenError::Io { source })?;
         let check_integrity = check == OpenCheck::WholeFile;
-        let opened = guarded(|| Ok(redb_file::open(backend, cache_bytes, check_integrity, false)?));
+        let opened = guarded(|| Ok(redb_file::open(backend, cache_bytes, check_integrity)?));
         let file = opened.map_err(|error| match error {
             StateFileError::Redb(error) if !is_damage(&error) => match *error {
                 redb::Error::Io(source) => OpenError::Io { source },
