@@ -8,7 +8,8 @@ mod source;
 use clap::Subcommand;
 
 use crate::client::online;
-use crate::error::Result;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
 
 #[derive(Debug, Subcommand)]
@@ -34,4 +35,11 @@ pub(crate) fn run(command: &DataCommand, options: &GlobalArgs) -> Result {
 
 fn parse_collection(name: &str) -> Result<String, String> {
     quorate_node::data::collection_prefix(name).map(|_| name.to_owned())
+}
+
+/// A script must not take the empty output for a misspelled collection as its data.
+fn no_collection(name: &str, index: u64) -> CliError {
+    let text = format!("there is no collection {name} with keys, as of entry {index}");
+    CliError::new(Exit::REFUSED, Slug::NoKey, text)
+        .hint("`quorate data list` shows the collections")
 }

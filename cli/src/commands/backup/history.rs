@@ -71,7 +71,12 @@ pub(crate) async fn run(args: &BackupHistoryArgs, options: &GlobalArgs) -> Resul
 
 impl ChangeOutput {
     fn row(&self) -> String {
-        let value = self.value.as_ref().map(|value| cell(&value.value_text()));
-        format!("{} => {}", self.origin.row(), value.as_deref().unwrap_or("(deleted)"))
+        const DELETED: &str = "(deleted)";
+        let value = match self.value.as_ref().map(|value| cell(&value.value_text())) {
+            None => DELETED.to_owned(),
+            Some(value) if value == DELETED => format!("{value:?}"),
+            Some(value) => value,
+        };
+        format!("{} => {value}", self.origin.row())
     }
 }

@@ -8,8 +8,8 @@ use quorate_node::admin::{Entry, ValueFormat};
 use quorate_node::data::{ModuleData as _, collection_of, collection_prefix};
 use serde_json::json;
 
-use super::parse_collection;
 use super::source::{SourceArgs, note_index};
+use super::{no_collection, parse_collection};
 use crate::error::{CliError, Result};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
@@ -60,8 +60,8 @@ pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
     }
     file.check_rest()?;
     file.progress.end();
-    if count == 0 {
-        tracing::warn!("no keys were found; `quorate data list` shows the collections");
+    if let (Some(name), 0) = (collection, count) {
+        return Err(no_collection(name, file.header.index));
     }
     note_index(file.header.index, options);
     Ok(Exit::OK)

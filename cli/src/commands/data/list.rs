@@ -4,8 +4,8 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use quorate_node::admin::{Collections, Entries, EntrySelection, PAGE_ENTRIES_MAX};
 
-use super::parse_collection;
 use super::source::{SourceArgs, note_index};
+use super::{no_collection, parse_collection};
 use crate::error::Result;
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
@@ -20,6 +20,9 @@ Examples:
   quorate data list
   quorate data list values --prefix user/ --limit 10
   quorate data list values --snapshot today.snapshot";
+
+/// A longer key does not widen the column of keys.
+const ALIGNED_KEY_CHARS_MAX: usize = 60;
 
 #[derive(Debug, Args)]
 pub(crate) struct DataListArgs {
@@ -41,10 +44,14 @@ pub(crate) struct DataListArgs {
 }
 
 pub(super) async fn run(args: &DataListArgs, options: &GlobalArgs) -> Result {
-    let index = if let Some(collection) = args.collection.clone() {
+    let index = if let Some(name) = &args.collection {
         let (prefix, after, limit) = (args.prefix.clone(), args.after.clone(), args.limit);
+        let collection = name.clone();
         let selection = EntrySelection { collection, prefix, after, limit, ..Default::default() };
         let page = args.source.entries(selection, options).await?;
+        if page.data.entries.is_empty() && args.prefix.is_none() && args.after.is_none() {
+            return Err(no_collection(name, page.index));
+        }
         print_result(&page, |page| entries_text(&page.data), options)?;
         page.index
     } else {
@@ -72,12 +79,15 @@ pub(crate) fn collections_text(list: &Collections) -> String {
 }
 
 fn entries_text(page: &Entries) -> String {
-    let rows = page.entries.iter().map(|it| vec![one_line(&it.key), one_line(&it.value_text())]);
-    let table = format_table(&["KEY", "VALUE"], rows);
+    let rows = page.entries.iter().map(|it| (one_line(&it.key), one_line(&it.value_text())));
+    let rows: Vec<_> = [("KEY".to_owned(), "VALUE".to_owned())].into_iter().chain(rows).collect();
+    let widths = rows.iter().map(|(key, _)| key.chars().count());
+    let width = widths.filter(|width| *width <= ALIGNED_KEY_CHARS_MAX).max().unwrap_or(0);
+    let lines =
+        rows.iter().map(|(key, value)| format!("{key:width$}  {value}").trim_end().to_owned());
+    let table = lines.collect::<Vec<_>>().join("\n");
     match &page.next {
-        None if page.entries.is_empty() => {
-            "no such keys; `quorate data list` shows the collections".to_owned()
-        }
+        None if page.entries.is_empty() => "no such keys".to_owned(),
         None => table,
         Some(next) => {
             format!("{table}\nthere are more: add --after '{}'", next.replace('\'', r"'\''"))

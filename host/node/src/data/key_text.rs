@@ -23,7 +23,7 @@ struct Field {
 pub(super) fn show(key: &[u8]) -> String {
     if let Some((string, bytes)) = decode_string(key)
         && bytes == key.len()
-        && string.starts_with(|char: char| !char.is_control())
+        && !string.starts_with(char::is_control)
     {
         return show_string(&string);
     }

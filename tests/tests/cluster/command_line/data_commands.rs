@@ -45,7 +45,9 @@ async fn cluster_and_its_snapshot_show_the_same_data() {
         assert_eq!(lines.len(), 4);
         assert_eq!(lines[1], json!({"collection": "values", "key": "a&b =ü", "hex": "1b5b324a"}));
         assert_eq!(lines[3]["text"], json!(long));
-        assert_eq!(stdout(&data(&["export", "value"])), "");
+        assert_fails(&data(&["export", "value"]), 1, "no-key");
+        assert_fails(&data(&["list", "value"]), 1, "no-key");
+        assert_eq!(stdout(&data(&["list", "values", "--prefix", "x"])), "no such keys\n");
     }
 
     let mut export = command(&cluster, &["data", "export"]);
