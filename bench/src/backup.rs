@@ -10,7 +10,7 @@ use quorate_tests::{Cluster, Usage, wait_for};
 use serde_json::Value;
 
 use crate::closed_loop::{self, Latencies, Phase, WARM_UP, random_sets};
-use crate::session::Session;
+use crate::library::LibrarySession;
 use crate::{cluster, load};
 
 const SESSIONS: usize = 8;
@@ -52,11 +52,13 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     for &commands in &arguments.commands {
         let mut cluster = cluster::start(binary).await?;
         let backup = Backup::start(&mut cluster).await?;
-        let leader = cluster::leader_address(&mut cluster).await?;
+        // The library repeats a command that the leader refuses, which happens in a run of minutes.
+        let nodes = cluster.endpoints().join(",");
         let share = |n| (commands + n) / SESSIONS;
         let sets = |n| random_sets(n, arguments.keys).take(share(n));
         let (in_flight, phase) = (arguments.in_flight, Arc::default());
-        let load = closed_loop::start::<Session, _, _>(&leader, in_flight, SESSIONS, &phase, sets);
+        let load =
+            closed_loop::start::<LibrarySession, _, _>(&nodes, in_flight, SESSIONS, &phase, sets);
         closed_loop::total(load.await?).await?;
         let span = backup.wait_until_current(&mut cluster).await?;
         let archive = backup.archive.clone();
