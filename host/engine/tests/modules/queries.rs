@@ -126,7 +126,8 @@ fn brief_conversion_needs_an_idle_instance_and_little_work() {
                 (loop $again
                     (local.set $left (i32.sub (local.get $left) (i32.const 1)))
                     (br_if $again (i32.gt_s (local.get $left) (i32.const 0))))
-                {})",
+                {})
+            (func (export \"quorate_payload_to_json\") (param i32 i32) (result i64) unreachable)",
         apply_function("(i64.const 0)"),
         pair(0, 1)
     );
