@@ -78,7 +78,8 @@ async fn viewer_changes_nothing_and_sees_no_stored_data() {
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(errors.contains("error[not-allowed]: "), "{arguments:?}: {errors}");
     }
-    assert!(cluster.quorate(&["data", "list"]).unwrap().status.success());
+    assert!(cluster.quorate(&["call", "set", "key=a", "value=1"]).unwrap().status.success());
+    assert!(cluster.quorate(&["data", "list", "values"]).unwrap().status.success());
     let logs: String = cluster.ids().into_iter().map(|id| cluster.log(id)).collect();
     for (name, result) in [("viewer", "not-allowed"), ("admin", "ok")] {
         let words = ["audit", "/v1/data/entries", name, result];
