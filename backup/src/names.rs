@@ -34,7 +34,7 @@ pub(crate) struct SegmentName {
     pub(crate) time_us: u64,
 }
 
-/// One attempt to store the snapshot at `index`.
+/// An attempt to store the snapshot at `index`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Upload {
     pub(crate) index: u64,

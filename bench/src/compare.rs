@@ -48,7 +48,7 @@ pub(crate) struct Arguments {
     /// Another build of `quorate`, which is measured in turn with the systems quorate and http
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
-    /// What to measure
+    /// Parts of the comparison to run
     #[arg(long, value_enum, value_delimiter = ',')]
     #[arg(default_value = "writes,reads,transfers,sessions,failover")]
     parts: Vec<Part>,

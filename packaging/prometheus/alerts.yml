@@ -118,7 +118,7 @@ groups:
         annotations:
           summary: Nobody has saved a snapshot for 26 hours.
 
-      # A process that is down reports no age. An idle cluster writes an entry each minute.
+      # A process that is down reports no age. The age of an idle, healthy cluster stays low.
       - alert: QuorateBackupBehind
         expr: quorate_backup_age_seconds > 300 or up{job=~"backup-quorate.*"} == 0
         for: 2m

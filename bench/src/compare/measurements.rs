@@ -30,7 +30,7 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(25);
 /// Each method measures a part only if the arguments ask for it.
 pub(super) struct Measurements<'a, G> {
     pub(super) servers: G,
-    /// Where writes, reads and transfers go.
+    /// The address that gets writes, reads and transfers.
     address: String,
     arguments: &'a Arguments,
     pub(super) rows: Vec<Row>,

@@ -38,7 +38,7 @@ pub(super) struct Outcome {
     pub(super) retries: u64,
 }
 
-/// What clients saw during the measurement.
+/// The results that clients saw during the measurement.
 #[derive(Default)]
 pub(super) struct Tally {
     /// Only transfers that moved money, with all their retries.
