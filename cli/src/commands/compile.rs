@@ -10,9 +10,7 @@ use crate::exit_code::Exit;
 
 pub(crate) fn run() -> Result {
     let failed = |action: &str, error: io::Error| CliError::host(format!("{action}: {error}"));
-    // End with the node, even if the node is killed.
-    set_parent_process_death_signal(Some(Signal::KILL))
-        .map_err(|error| failed("set the signal for the node's end", error.into()))?;
+    end_with_parent().map_err(|error| failed("watch for the node's end", error))?;
     // If memory runs out, the kernel should kill this process and not the node. The node also limits
     // this process, so a system that refuses the setting can still compile.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
@@ -21,4 +19,22 @@ pub(crate) fn run() -> Result {
     let compiled = quorate_engine::compile(&code).map_err(|fault| CliError::host(fault.message))?;
     io::stdout().write_all(&compiled).map_err(|error| failed("write the code", error))?;
     Ok(Exit::OK)
+}
+
+/// Ends this process with the node, even if the node is killed.
+#[cfg(target_os = "linux")]
+fn end_with_parent() -> io::Result<()> {
+    Ok(rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn end_with_parent() -> io::Result<()> {
+    let parent = rustix::process::getppid();
+    let watch = move || {
+        while rustix::process::getppid() == parent {
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+        std::process::exit(Exit::REFUSED.0.into())
+    };
+    std::thread::Builder::new().spawn::<_, ()>(watch).map(drop)
 }

@@ -33,6 +33,9 @@ pub(crate) struct ServeArgs {
 pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
     let config = configure(args, options);
     let config = config.map_err(|error| error.with_exit(Exit::NEEDS_OPERATOR))?;
+    if cfg!(not(target_os = "linux")) {
+        tracing::warn!("run nodes in production only on Linux; docs/install.md says why");
+    }
     run_nodes(async {
         let mut signals = Signals::new()?;
         let data_dir = config.node.data_dir.clone();

@@ -65,6 +65,11 @@ fn has_terminal() -> bool {
 
 /// Returns true if this process should outlive its terminal, because `nohup` started it.
 fn ignores_hangup() -> bool {
+    if cfg!(not(target_os = "linux")) {
+        // A child process inherits that a signal is ignored.
+        let child = std::process::Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status();
+        return child.is_ok_and(|status| status.success());
+    }
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     ignored.is_some_and(|mask| u64::from_str_radix(mask.trim(), 16).is_ok_and(|mask| mask & 1 == 1))
