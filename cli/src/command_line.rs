@@ -10,8 +10,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use crate::client::call::CallArgs;
 use crate::commands::{
     backup, call, cluster, completion, config, console, data, dev, doctor, explain, generate,
-    identity, limits, man_pages, module, new, query, repair, serve, session, snapshot, stream,
-    version, work,
+    identity, limits, man_pages, module, new, probe, query, repair, serve, session, snapshot,
+    stream, version, work,
 };
 use crate::compat;
 use crate::options::GlobalArgs;
@@ -105,6 +105,9 @@ pub(crate) enum Command {
     /// Check whether nodes can run and modules can be built on this computer
     #[command(after_help = doctor::HELP)]
     Doctor(doctor::DoctorArgs),
+    /// Ask a node whether it can serve, as the health check of a container
+    #[command(after_help = probe::HELP)]
+    Probe(probe::ProbeArgs),
     /// Explain an error
     #[command(after_help = explain::HELP)]
     Explain(explain::ExplainArgs),

@@ -70,6 +70,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Repair(command) => repair::run(command, options),
         Command::Config(command) => config::run(command, options),
         Command::Doctor(args) => online(doctor::run(args, options), options),
+        Command::Probe(args) => online(probe::run(args, options), options),
         Command::Explain(args) => explain::run(args),
         Command::Completion(args) => completion::run(args),
         Command::ManPages(args) => man_pages::run(args, Cli::command()),

@@ -72,6 +72,13 @@ pub(crate) async fn request(
     }
 }
 
+/// Gets `path` without TLS, whatever the identity. Returns the status and the body.
+pub(crate) async fn get_plain(host: &str, path: &str) -> Result<(StatusCode, Bytes), RequestError> {
+    let stream =
+        connect_tcp(host).await.map_err(|error| RequestError::NotSent(error.to_string()))?;
+    exchange(Box::new(stream), host, Method::GET, path, Bytes::new()).await
+}
+
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}

@@ -1,0 +1,43 @@
+//! `quorate probe`: gets `/readyz`, in a container that has no other program for it.
+
+use clap::Args;
+use hyper::StatusCode;
+use tokio::time::timeout;
+
+use crate::client::http::get_plain;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::options::GlobalArgs;
+
+pub(crate) const HELP: &str = "\
+Gets /readyz, and needs no identity. Prints nothing if the node can serve. Otherwise the exit code
+is 5, or 3 if the node does not answer.
+
+Examples:
+  quorate probe
+  quorate probe 10.0.0.1:7403 --timeout 2s";
+
+#[derive(Debug, Args)]
+pub(crate) struct ProbeArgs {
+    /// Host and port of `listen.health`
+    #[arg(default_value = "127.0.0.1:7403")]
+    address: String,
+}
+
+pub(crate) async fn run(args: &ProbeArgs, options: &GlobalArgs) -> Result {
+    let address = &args.address;
+    let reason = match timeout(options.timeout, get_plain(address, "/readyz")).await {
+        Ok(Ok((StatusCode::OK, _))) => return Ok(Exit::OK),
+        Ok(Ok((StatusCode::SERVICE_UNAVAILABLE, body))) => {
+            let body = String::from_utf8_lossy(&body);
+            let failed: Vec<_> = body.lines().filter_map(|line| line.strip_prefix("[-]")).collect();
+            let text = format!("the node cannot serve: {}", failed.join("; "));
+            return Err(CliError::new(Exit::UNHEALTHY, Slug::ClusterUnhealthy, text));
+        }
+        Ok(Ok((status, _))) => format!("HTTP status {status}"),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "no answer in time".to_owned(),
+    };
+    Err(CliError::new(Exit::UNREACHABLE, Slug::Unreachable, format!("{address}: {reason}"))
+        .hint("the node must run, and have this port in `listen.health`"))
+}
