@@ -3,8 +3,6 @@
 
 use std::io::{self, Read as _, Write as _};
 
-use rustix::process::{Signal, set_parent_process_death_signal};
-
 use crate::error::{CliError, Result};
 use crate::exit_code::Exit;
 
