@@ -37,8 +37,9 @@ pub(crate) fn compile_with(engine: &wasmtime::Engine, code: &[u8]) -> wasmtime::
 /// Most memory of the process, in bytes.
 const MEMORY_BYTES_MAX: u64 = 1 << 30;
 const TIME_MAX: Duration = Duration::from_secs(600);
-/// Time between two checks of the limits.
-const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+/// Time between two checks of the limits. Without `/proc`, each check starts a process.
+const CHECK_INTERVAL: Duration =
+    Duration::from_millis(if cfg!(target_os = "linux") { 5 } else { 50 });
 
 /// Program that compiles modules with [`compile`]. It reads the module from standard input, and writes
 /// the compiled code to standard output.
@@ -189,6 +190,11 @@ fn read_all(pipe: Option<impl io::Read>) -> Vec<u8> {
 
 /// Returns the memory of a process in bytes, or 0 if the system does not tell.
 fn resident_bytes(process: u32) -> u64 {
+    if cfg!(not(target_os = "linux")) {
+        let ps = Command::new("/bin/ps").args(["-o", "rss=", "-p", &process.to_string()]).output();
+        let kibibytes = ps.ok().and_then(|ps| str::from_utf8(&ps.stdout).ok()?.trim().parse().ok());
+        return kibibytes.unwrap_or(0_u64) << 10;
+    }
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kibibytes = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());

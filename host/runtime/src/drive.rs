@@ -28,6 +28,7 @@ pub type Instant = tokio::time::Instant;
 const BACKGROUND_STACK_BYTES: usize = 8 << 20;
 /// Niceness of the background thread. If the processor is busy, the thread gets about a tenth of
 /// the time of another thread.
+#[cfg(target_os = "linux")]
 const BACKGROUND_NICE: i32 = 10;
 /// Longest sync of a simulated disk, unless [`Driver::slow_disk`] sets another time.
 const SYNC_MS_MAX: u64 = 4;

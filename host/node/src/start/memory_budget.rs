@@ -40,7 +40,8 @@ pub(crate) fn for_compiler(configured: Option<Size>) -> u64 {
 }
 
 fn available() -> u64 {
-    available_in(Path::new("/"))
+    // Other systems are assumed to have so much memory that more would make no difference.
+    if cfg!(target_os = "linux") { available_in(Path::new("/")) } else { 2 * MEMORY_MAX }
 }
 
 /// Returns the memory of the host, or the lowest limit of the control groups of this process. `root` has the
