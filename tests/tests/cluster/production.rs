@@ -1,6 +1,7 @@
 //! Installs the Debian package, and runs the commands of docs/production.md and docs/security.md.
 
 mod backup;
+mod packages;
 
 use std::fs;
 use std::os::unix::fs::symlink;

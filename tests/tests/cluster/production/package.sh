@@ -20,6 +20,7 @@ grep '^======== wasmtime v' notices
 grep '^======== openraft v' notices
 grep 'LLVM Exceptions to the Apache 2.0 License' notices
 grep 'Microsoft Corporation, Daan Leijen' notices
+grep 'Fabrice Bellard' notices
 [ -z "$(grep '^======== proptest v' notices)" ]
 
 # Bash completes a command.

@@ -1,0 +1,167 @@
+//! Installs each package outside the repository and without Rust, and runs the commands of
+//! docs/install.md and docs/containers.md.
+
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{env, fs};
+
+use quorate_tests::{Profile, quorate_binary, skipped};
+use tempfile::TempDir;
+
+use super::{REPEAT_STATUS, commands};
+
+/// Gives a script the default ports for itself, and ends all its processes with it.
+const UNSHARE: [&str; 6] = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
+
+/// The machine of a user, who has downloaded one package.
+struct Machine {
+    directory: TempDir,
+}
+
+impl Machine {
+    /// Returns `None` if the test cannot run here, for example because one of the `tools` is missing.
+    fn with_package(kind: &str, tools: &[&str]) -> Option<Self> {
+        let machine = Self { directory: TempDir::with_prefix("quorate-package-").unwrap() };
+        let programs = machine.link_programs_except_rust();
+        let mut tools = ["curl", "ip", "jq", "readelf"].iter().chain(tools);
+        if let Some(tool) = tools.find(|tool| !programs.join(tool).exists()) {
+            skipped(format!("the package {kind}: {tool} is not installed"));
+            return None;
+        }
+        let unshare = Command::new(UNSHARE[0]).args(&UNSHARE[1..]).arg("true").output();
+        if !unshare.is_ok_and(|output| output.status.success()) {
+            skipped(format!("the package {kind}: namespaces need root"));
+            return None;
+        }
+        let script = format!("{}/../packaging/{kind}/build", env!("CARGO_MANIFEST_DIR"));
+        let mut build = Command::new(script);
+        build.arg(quorate_binary(Profile::current()).unwrap()).arg(env!("CARGO_PKG_VERSION"));
+        succeed(build.arg(machine.directory.path()).env("COMPRESSION_LEVEL", "1"));
+        Some(machine)
+    }
+
+    /// Fills the only directory on the `PATH` of the machine, and returns it.
+    fn link_programs_except_rust(&self) -> PathBuf {
+        let programs = self.directory.path().join("programs");
+        fs::create_dir(&programs).unwrap();
+        let path = env::var_os("PATH").unwrap();
+        for file in env::split_paths(&path).flat_map(fs::read_dir).flatten().flatten() {
+            let name = file.file_name().to_string_lossy().into_owned();
+            let is_hidden = ["cargo", "rust", "quorate"].iter().any(|it| name.starts_with(it));
+            if !is_hidden && !programs.join(&name).is_symlink() {
+                symlink(file.path(), programs.join(name)).unwrap();
+            }
+        }
+        programs
+    }
+
+    /// Runs `install`, which can reach registries, and then `run` in a network of its own.
+    fn run(&self, install: &str, run: &str) {
+        let directory = self.directory.path();
+        let functions = include_str!("packages.sh");
+        fs::write(directory.join("run.sh"), format!("{functions}\nip link set lo up\n{run}"))
+            .unwrap();
+        let unshare = UNSHARE.join(" ");
+        let script = format!(
+            "{install}\nexec {unshare} bash -xeuo pipefail '{}/run.sh'",
+            directory.display()
+        );
+        let mut bash = Command::new("bash");
+        bash.args(["-xeuo", "pipefail", "-c", &script]).current_dir(directory);
+        for (name, _) in env::vars_os() {
+            let text = name.to_string_lossy();
+            if ["CARGO", "RUST", "QUORATE"].iter().any(|prefix| text.starts_with(prefix)) {
+                bash.env_remove(&name);
+            }
+        }
+        let path = [directory.join("npm/bin"), directory.join("programs")];
+        bash.env("PATH", env::join_paths(path).unwrap())
+            .env("npm_config_prefix", directory.join("npm"))
+            .env("TMPDIR", directory);
+        succeed(&mut bash);
+    }
+}
+
+fn succeed(command: &mut Command) {
+    let output = command.stdin(Stdio::null()).output().unwrap();
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(output.status.success(), "{}\n{stdout}\n{stderr}", output.status);
+}
+
+fn section(page: &str, title: &str) -> String {
+    commands(page, title, &mut String::new())
+}
+
+/// Returns a script that starts `dev`, calls it as in "Try it", and ends it with Ctrl-C.
+fn first_call(dev: &str, check: &str) -> String {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/install.md");
+    let page = fs::read_to_string(page).unwrap();
+    let mut console = page.split_once("```console\n$ ").unwrap().1.lines();
+    let (call, answer) = (console.next().unwrap(), console.next().unwrap());
+    format!("start_dev {dev}\n[ \"$({call})\" = '{answer}' ]\n{check}\ninterrupt_dev\n")
+}
+
+/// `licenses` is the directory in which the package installs them.
+fn package_works(kind: &str, tools: &[&str], title: &str, licenses: &str) {
+    let Some(machine) = Machine::with_package(kind, tools) else { return };
+    let first_call = first_call(&section("install.md", "Try it"), "check_no_wrapper");
+    machine.run(&section("install.md", title), &format!("{first_call}check_licenses {licenses}"));
+}
+
+#[test]
+#[ignore = "soak"]
+fn tarball_runs_the_first_commands() {
+    package_works("tarball", &[], "From the tarball", "quorate-*/");
+}
+
+#[test]
+#[ignore = "soak"]
+fn wheel_runs_the_first_commands() {
+    let licenses = "quorate-venv/lib/*/site-packages/quorate-*.dist-info/licenses";
+    package_works("wheel", &["python3", "zip"], "With pip", licenses);
+}
+
+#[test]
+#[ignore = "soak"]
+fn npm_package_runs_the_first_commands() {
+    package_works("npm", &["npm"], "With npm", "npm/lib/node_modules/quorate-cli");
+}
+
+#[test]
+#[ignore = "soak"]
+fn npm_package_leads_to_a_typescript_service_without_rust() {
+    let Some(machine) = Machine::with_package("npm", &["npm"]) else { return };
+    let project = "quorate new bank --language ts\ncd bank\nnpm install\nnpm test";
+    let install = format!("{}\n{project}", section("install.md", "With npm"));
+    machine.run(&install, &first_call("quorate dev --watch", ""));
+}
+
+#[test]
+#[ignore = "soak"]
+fn image_runs_the_first_commands_and_a_cluster_that_survives_a_lost_volume() {
+    let tools = ["podman", "runc", "dpkg-query"];
+    let Some(machine) = Machine::with_package("image", &tools) else { return };
+    let cli = machine.directory.path().join("programs/quorate");
+    symlink(quorate_binary(Profile::current()).unwrap(), cli).unwrap();
+    let page = |title| section("containers.md", title);
+    let try_image = page("Try the image");
+    let (load, dev) = try_image.split_once('\n').unwrap();
+    let script = [
+        include_str!("containers.sh"),
+        load,
+        &first_call(dev, ""),
+        "check_image_files",
+        REPEAT_STATUS,
+        &page("Start the cluster"),
+        "quorate call set key=a value=before",
+        &page("Probes"),
+        "check_no_rights",
+        "check_probe_without_majority",
+        &page("Restart or upgrade a node"),
+        "lose_volume_of_node_3",
+        &page("Replace a lost volume"),
+        "check_data_of_node_4",
+    ];
+    machine.run("", &script.join("\n"));
+}
