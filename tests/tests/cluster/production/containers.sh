@@ -20,11 +20,11 @@ trap 'podman ps --all --quiet | xargs -r -n 1 podman logs --tail 30; podman rm -
 
 check_image_files() {
     local root
-    root=$(podman image mount localhost/quorate)
+    root=$(podman image mount "$(podman images --quiet)")
     check_licenses "$root/usr/share/doc/quorate"
     grep -q 'GNU Lesser General Public' "$root/usr/share/doc/libc6/copyright"
     [ "$(grep -c 'BEGIN CERTIFICATE' "$root/etc/ssl/certs/ca-certificates.crt")" -gt 100 ]
-    podman image unmount localhost/quorate
+    podman image unmount --all
 }
 
 state() {
