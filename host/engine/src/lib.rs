@@ -11,6 +11,7 @@
 
 mod admission;
 mod cache;
+mod code_reuse;
 mod compiled_module;
 mod compiler;
 mod config;
@@ -28,6 +29,7 @@ mod stack;
 
 pub use admission::{ModuleInspection, ModuleItem, inspect};
 pub use cache::{CodeCache, CodeKey, EngineKey, FileCache};
+pub use code_reuse::compile_reusing;
 pub use compiler::{CompilerProcess, compile};
 pub use config::{
     INSTANCES_MAX, LEVEL, MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX, THREAD_STACK_BYTES,

@@ -15,6 +15,8 @@ pub struct ModuleInspection {
     pub exports: Vec<ModuleItem>,
     /// Number of functions, without imported ones.
     pub functions: usize,
+    /// Most locals times blocks in one function, which admission limits.
+    pub function_joins: usize,
     /// Initial size of the memory in bytes, or 0 without a memory.
     pub memory_bytes: u64,
     /// Maximum size of the memory in bytes, if it has one.
@@ -69,6 +71,7 @@ pub fn inspect(code: &[u8]) -> Result<ModuleInspection, ModuleRejection> {
         imports: imports.collect(),
         exports: exports.collect(),
         functions: module.functions.len() - module.imported_functions,
+        function_joins: module.function_joins.size,
         memory_bytes: memory.map_or(0, |memory| memory.initial.saturating_mul(PAGE_BYTES)),
         memory_bytes_max: memory
             .and_then(|memory| memory.maximum)

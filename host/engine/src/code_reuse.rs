@@ -1,0 +1,188 @@
+//! Shares compiled code between modules that differ only in their data, for local tools.
+//!
+//! All modules in JavaScript have the code of QuickJS, which takes seconds to compile. wasmtime
+//! copies a data segment into its output unchanged. So this compiles a *template* once, which is the
+//! module with a placeholder for its data, and then writes the data of each module over the
+//! placeholder.
+
+use std::fs::{self, File};
+use std::ops::Range;
+use std::path::Path;
+
+use quorate_core::state::Fault;
+use quorate_core::stored_modules::hash_of;
+use wasm_encoder::{ConstExpr, DataSection, RawSection};
+use wasmparser::{DataKind, Operator, Parser, Payload};
+
+use crate::cache::{self, CodeCache as _, CodeKey, EngineKey, FileCache};
+use crate::compiler::{compile, compile_with};
+use crate::config;
+
+/// Each byte of the placeholder. wasmtime may leave out zeros.
+const PLACEHOLDER: u8 = 0xa5;
+/// Largest placeholder, in bytes.
+const PLACEHOLDER_BYTES_MAX: usize = 16 << 20;
+
+/// Works like [`compile`], but keeps templates in `directory`. That needs the same protection as the
+/// program. A module has a template if it has exactly one data segment.
+///
+/// # Errors
+/// A [`Fault`] if wasmtime cannot compile the module. An unusable directory only costs time.
+pub fn compile_reusing(code: &[u8], directory: &Path) -> Result<Vec<u8>, Fault> {
+    let Some(template) = Template::of(code) else { return compile(code) };
+    let compiled = compile_cached(&template.code, directory);
+    let mut compiled = compiled.map_err(|error| Fault::new(format!("{error:#}")))?;
+    let Some(place) = find_placeholder(&compiled, template.placeholder_bytes) else {
+        return compile(code);
+    };
+    let (data, rest) = compiled[place].split_at_mut(template.data.len());
+    data.copy_from_slice(template.data);
+    rest.fill(0);
+    Ok(compiled)
+}
+
+fn compile_cached(code: &[u8], directory: &Path) -> wasmtime::Result<Vec<u8>> {
+    let engine = wasmtime::Engine::new(&config::wasmtime_config(1))?;
+    let key = CodeKey::new(EngineKey::new(&engine), hash_of(code));
+    // Processes that need the same template wait for the first one.
+    let lock = fs::create_dir_all(directory).and_then(|()| File::create(directory.join("lock")));
+    let lock = lock.ok().filter(|lock| lock.lock().is_ok());
+    let cache = lock.as_ref().and_then(|_| FileCache::open(directory).ok());
+    let sealed = cache.as_ref().and_then(|cache| cache.get(key).ok()?);
+    if let Some(compiled) = sealed.as_ref().and_then(|sealed| cache::unseal(key, sealed)) {
+        return Ok(compiled.to_vec());
+    }
+    let compiled = compile_with(&engine, code)?;
+    if let Some(cache) = &cache {
+        let _ = cache.put(key, &cache::seal(key, &compiled));
+    }
+    Ok(compiled)
+}
+
+struct Template<'a> {
+    code: Vec<u8>,
+    /// The module's own data.
+    data: &'a [u8],
+    /// The placeholder reaches to the end of the memory, so the length of the data does not matter.
+    placeholder_bytes: usize,
+}
+
+impl<'a> Template<'a> {
+    fn of(code: &'a [u8]) -> Option<Self> {
+        let mut template = wasm_encoder::Module::new();
+        let (mut memory_bytes, mut found) = (0, None);
+        for payload in Parser::new(0).parse_all(code) {
+            let payload = payload.ok()?;
+            let Some((id, range)) = payload.as_section() else { continue };
+            match payload {
+                Payload::MemorySection(memories) => {
+                    let pages = memories.into_iter().next()?.ok()?.initial;
+                    memory_bytes = usize::try_from(pages).ok()?.checked_mul(1 << 16)?;
+                }
+                Payload::DataSection(segments) if segments.count() == 1 => {
+                    let segment = segments.into_iter().next()?.ok()?;
+                    let DataKind::Active { offset_expr, .. } = segment.kind else { return None };
+                    let offset = offset_expr.get_operators_reader().read().ok()?;
+                    let Operator::I32Const { value: offset } = offset else { return None };
+                    let length = memory_bytes.checked_sub(usize::try_from(offset).ok()?)?;
+                    if !(segment.data.len().max(1)..=PLACEHOLDER_BYTES_MAX).contains(&length) {
+                        return None;
+                    }
+                    let offset = ConstExpr::i32_const(offset);
+                    template.section(DataSection::new().active(
+                        0,
+                        &offset,
+                        vec![PLACEHOLDER; length],
+                    ));
+                    found = Some((segment.data, length));
+                    continue;
+                }
+                // The manifest and the schema change no code.
+                Payload::CustomSection(section) if section.name().starts_with("quorate_") => {
+                    continue;
+                }
+                _ => {}
+            }
+            template.section(&RawSection { id, data: &code[range] });
+        }
+        let (data, placeholder_bytes) = found?;
+        Some(Self { code: template.finish(), data, placeholder_bytes })
+    }
+}
+
+/// Returns the only run of exactly `length` bytes of the placeholder.
+fn find_placeholder(compiled: &[u8], length: usize) -> Option<Range<usize>> {
+    let is_placeholder = |byte: &&u8| **byte == PLACEHOLDER;
+    // Such a run contains exactly one multiple of its length.
+    let runs = (0..compiled.len()).step_by(length).map(|middle| {
+        let (before, after) = compiled.split_at(middle);
+        let start = middle - before.iter().rev().take_while(is_placeholder).count();
+        start..middle + after.iter().take_while(is_placeholder).count()
+    });
+    let mut runs: Vec<_> = runs.filter(|run| run.len() == length).collect();
+    runs.dedup();
+    runs.pop().filter(|_| runs.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OFFSET: usize = 1 << 16;
+
+    fn module(data: &str, added: u8) -> Vec<u8> {
+        let wat = format!(
+            r#"(module (memory (export "memory") 2 2) (data (i32.const {OFFSET}) "{data}")
+                 (func (export "add") (result i32)
+                   (i32.add (i32.load8_u (i32.const {OFFSET})) (i32.const {added})))
+                 (@custom "quorate_manifest" "{}"))"#,
+            data.len()
+        );
+        wat::parse_str(wat).expect("valid text")
+    }
+
+    fn templates(directory: &Path) -> usize {
+        let files = fs::read_dir(directory).expect("a list").flatten();
+        files.filter(|file| file.path().extension() == Some("code".as_ref())).count()
+    }
+
+    #[test]
+    fn result_equals_that_of_the_compiler() {
+        let directory = tempfile::tempdir().expect("a directory");
+        for (letter, added, expected_templates) in [("a", 1, 1), ("b", 1, 1), ("b", 2, 2)] {
+            let code = module(&letter.repeat(1 << 16), added);
+            assert!(compile_reusing(&code, directory.path()) == compile(&code));
+            assert_eq!(templates(directory.path()), expected_templates);
+        }
+    }
+
+    #[test]
+    fn memory_behind_the_data_is_zero() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let engine = wasmtime::Engine::new(&config::wasmtime_config(1)).expect("an engine");
+        for data in ["the longer data", "short"] {
+            let code = module(data, 1);
+            let compiled = compile_reusing(&code, directory.path()).expect("it compiles");
+            assert!(Ok(&compiled) != compile(&code).as_ref(), "the template was not used");
+            // SAFETY: this is output of the same engine, with other data.
+            #[expect(unsafe_code, reason = "there is no other way to load compiled code")]
+            let module = unsafe { wasmtime::Module::deserialize(&engine, compiled) };
+            let mut store = wasmtime::Store::new(&engine, ());
+            store.set_fuel(u64::MAX).expect("fuel");
+            store.set_epoch_deadline(1);
+            let instance = wasmtime::Instance::new(&mut store, &module.expect("a module"), &[]);
+            let memory = instance.expect("an instance").get_memory(&mut store, "memory");
+            let mut expected = vec![0; 2 << 16];
+            expected[OFFSET..][..data.len()].copy_from_slice(data.as_bytes());
+            assert!(memory.expect("a memory").data(&store) == expected);
+        }
+        assert_eq!(templates(directory.path()), 1);
+    }
+
+    #[test]
+    fn unusable_directory_only_costs_time() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let code = module(&"a".repeat(1 << 16), 1);
+        assert!(compile_reusing(&code, file.path()) == compile(&code));
+    }
+}
