@@ -2,6 +2,7 @@
 
 mod check;
 mod executables;
+mod js_runtime;
 mod module_c;
 mod modules;
 mod package;
@@ -37,7 +38,11 @@ enum XtaskCommand {
     Modules(modules::ModulesArgs),
     /// Build the counter that is written in C, and put it into modules/prebuilt
     ModuleC(module_c::ModuleCArgs),
-    /// Build a release, and a Debian package of it
+    /// Build the runtime of modules in TypeScript, and put it into guest-js/runtime
+    JsRuntime,
+    /// Check that the CLI compiles for macOS, without linking it
+    CheckMacos,
+    /// Build a release, and all packages of it
     Package(package::PackageArgs),
 }
 
@@ -48,7 +53,9 @@ fn main() -> Result<()> {
         XtaskCommand::Soak(arguments) => soak::run(&arguments),
         XtaskCommand::Demo => demo(),
         XtaskCommand::Modules(arguments) => modules::run(&arguments),
+        XtaskCommand::JsRuntime => js_runtime::run(),
         XtaskCommand::ModuleC(arguments) => module_c::run(&arguments),
+        XtaskCommand::CheckMacos => package::macos::check(),
         XtaskCommand::Package(arguments) => package::run(&arguments),
     }
 }

@@ -1,0 +1,121 @@
+// The functions that the runtime gives to the library. They follow docs/module-abi.md.
+
+/**
+ * A string with one character, 0 to 255, for each byte. QuickJS stores it as bytes, so `+`, `slice`,
+ * `startsWith` and `<` are fast, and `<` is the order of the store. A function that gets a larger character
+ * throws a TypeError.
+ */
+type QuorateBytes = string;
+
+/** The exports that a module can have. Every module has `quorate_apply`. */
+type QuorateExport =
+  | "quorate_apply"
+  | "quorate_init"
+  | "quorate_query"
+  | "quorate_migrate"
+  | "quorate_migrate_down"
+  | "quorate_check_data"
+  | "quorate_payload_from_json"
+  | "quorate_payload_to_json"
+  | "_quorate_prepare"
+  | "_quorate_user_command"
+  | "_quorate_user_query";
+
+/**
+ * Handles the calls of an export, and returns the whole outcome, such as `"\0" + host.toJson(response)`.
+ * `tag` is the tag of the header, or the kind of payload for the two JSON functions.
+ *
+ * An exception, or a promise that is left with work to do, ends the call with the trap `panicked`.
+ */
+type QuorateHandler = (tag: number) => QuorateBytes;
+
+interface QuorateRegistration {
+  /** The section `quorate_manifest`. */
+  manifest: object;
+  /** The section `quorate_schema`, without `name` and `version`. */
+  schema: object;
+  /** The module gets exactly these exports. */
+  exports: Partial<Record<QuorateExport, QuorateHandler>>;
+}
+
+/**
+ * No function uses `this`. The input, the header, random numbers and the store exist only during a call:
+ * top-level code that uses them ends the build.
+ */
+interface QuorateHost {
+  /** Declares the module. Top-level code calls this once. */
+  register(module: QuorateRegistration): void;
+
+  // The input. Offsets count from the end of the header, or from behind the kind of payload. Without a
+  // length, a part reaches to the end. A part outside of the input is a RangeError.
+
+  input(offset: number, length?: number): QuorateBytes;
+  /** The same as `fromJson(input(offset, length))`, without a copy. */
+  inputJson(offset: number, length?: number): unknown;
+
+  // The header.
+
+  /** Replicated time in microseconds. `Date.now()` is the same in milliseconds. */
+  time(): number;
+  index(): number;
+  position(): number;
+  /** The 16 bytes of the session, if the call has one. */
+  session(): QuorateBytes | undefined;
+  /** The same bytes as `Random::fill` in Rust. `Math.random()` takes its numbers from this generator too. */
+  randomBytes(length: number): QuorateBytes;
+
+  // The imports.
+
+  get(key: QuorateBytes): QuorateBytes | undefined;
+  /** The same as `fromJson(get(key))`, but `undefined` if there is no such key. */
+  getJson(key: QuorateBytes): unknown;
+  has(key: QuorateBytes): boolean;
+  put(key: QuorateBytes, value: QuorateBytes): void;
+  /** The same as `put(key, toJson(value))`. */
+  putJson(key: QuorateBytes, value: unknown): void;
+  delete(key: QuorateBytes): void;
+  deleteRange(start: QuorateBytes, end: QuorateBytes, limit: number): number;
+  /**
+   * Returns `[key, value, key, value, ...]`. Flag 1 goes backwards, and flag 2 leaves the values empty.
+   * It may return fewer than `limit` entries although there are more. Only an empty array means the end.
+   */
+  scan(start: QuorateBytes, end: QuorateBytes, flags: number, limit: number): QuorateBytes[];
+  sessionClient(session: QuorateBytes): string | undefined;
+  emit(effect: QuorateBytes): void;
+  /** Positions in the bundle, as in `error.stack`, become positions in the source. The build prints the line. */
+  log(level: number, text: string): void;
+
+  // Conversions.
+
+  /** Encodes UTF-8. Half of a surrogate pair is a TypeError. */
+  toUtf8(text: string): QuorateBytes;
+  /** Decodes UTF-8. Invalid bytes are a TypeError. */
+  fromUtf8(bytes: QuorateBytes): string;
+  /**
+   * Encodes JSON in UTF-8, with the escapes of serde_json. It differs from `JSON.stringify`:
+   * - A bigint becomes a JSON number. Fields keep the order of their creation, even those like "1".
+   * - NaN, infinity, half of a surrogate pair and more than 127 levels are a TypeError. So are functions,
+   *   symbols, getters, and objects such as Map and Date. `toJSON` is not called.
+   *
+   * Fields with the value `undefined` are left out, and elsewhere it becomes `null`. `JSON.rawJSON` works.
+   */
+  toJson(value: unknown): QuorateBytes;
+  /** Decodes JSON. An integer beyond ±(2^53 - 1) becomes a bigint. Invalid JSON is a SyntaxError. */
+  fromJson(json: QuorateBytes): unknown;
+  /** Encodes an unsigned integer of 1 to 8 bytes, little-endian. One that does not fit is a RangeError. */
+  toLittleEndian(value: number | bigint, width: number): QuorateBytes;
+  /** Decodes an unsigned integer of 1 to 8 bytes. It is a bigint only beyond 2^53 - 1. */
+  fromLittleEndian(bytes: QuorateBytes, offset: number, width: number): number | bigint;
+
+  // Keys, as in guest-sdk/src/store/key.rs.
+
+  /** Encodes a string: UTF-8, with `00 ff` for each `00`, and `00 01` at the end. */
+  toStringKey(text: string): QuorateBytes;
+  /** Encodes an integer of 1 to 8 bytes. A fraction, or a value that does not fit, is a RangeError. */
+  toIntegerKey(value: number | bigint, width: number, isSigned: boolean): QuorateBytes;
+  /** Decodes an integer of 1 to 8 bytes. It is a bigint only beyond ±(2^53 - 1). */
+  fromIntegerKey(bytes: QuorateBytes, offset: number, width: number, isSigned: boolean): number | bigint;
+}
+
+/** Exists only while top-level code runs, so keep it in a constant. */
+declare const quorateHost: QuorateHost;

@@ -1,0 +1,171 @@
+// Tests the functions of host.d.ts, without the library. Node.js stands in for the host, because it starts
+// the runtime within milliseconds.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { snapshot } from "./snapshot.mjs";
+
+const runtime = readFileSync(new URL("runtime.wasm", import.meta.url));
+const TIME_US = 1_735_689_600_123_456n;
+
+/** Each line of the bundle is the next line of src/a.ts, from line 11. @param {string} source */
+function build(source) {
+  const mappings = `AAUA${";AACA".repeat(source.split("\n").length)}`;
+  return snapshot(runtime, Buffer.from(source), { sources: ["src/a.ts"], mappings }).code;
+}
+
+// The command is an expression, and the response its value or its exception.
+const evaluator = new WebAssembly.Module(
+  new Uint8Array(
+    build(`globalThis.host = quorateHost;
+      const quorate_apply = () => {
+        const code = host.fromUtf8(host.input(0));
+        if (code === "fail") null.field;
+        try { return "\\0" + host.toJson((0, eval)(code)); } catch (error) { return "\\0" + host.toJson(String(error)); }
+      };
+      host.register({ manifest: {}, schema: {}, exports: { quorate_apply } });`),
+  ),
+);
+
+/** Returns the JSON of an expression's value, from a new instance. @param {string} code */
+function run(code, seed = 0) {
+  /** @type {Map<string, Buffer>} */
+  const store = new Map();
+  /** @type {(pointer: number, length: number) => Buffer} */
+  const bytes = (pointer, length) => Buffer.from(memory.buffer, pointer, length);
+  /** @type {Record<string, (...values: number[]) => unknown>} */
+  const imports = {
+    abort(message, length, file, fileLength, line) {
+      throw new Error(`${bytes(file, fileLength)}:${line}: ${bytes(message, length)}`);
+    },
+    store_put(key, keyLength, value, length) {
+      store.set(bytes(key, keyLength).toString("hex"), Buffer.from(bytes(value, length)));
+    },
+    store_get(key, keyLength, out, capacity) {
+      const value = store.get(bytes(key, keyLength).toString("hex"));
+      if (value && value.length <= capacity) bytes(out, capacity).set(value);
+      return BigInt(value?.length ?? -1);
+    },
+  };
+  for (const { name } of WebAssembly.Module.imports(evaluator)) imports[name] ??= () => assert.fail(name);
+  const { exports } = new WebAssembly.Instance(evaluator, { quorate: imports });
+  const memory = /** @type {WebAssembly.Memory} */ (exports.memory);
+  const input = Buffer.concat([Buffer.alloc(62), Buffer.from(code)]);
+  input.writeBigUInt64LE(TIME_US);
+  input[20] = seed;
+  const pointer = /** @type {CallableFunction} */ (exports.quorate_alloc)(input.length);
+  bytes(pointer, input.length).set(input);
+  const pair = /** @type {CallableFunction} */ (exports.quorate_apply)(pointer, input.length);
+  return bytes(Number(pair >> 32n) + 1, Number(pair & 0xffffffffn) - 1).toString();
+}
+
+/** @param {string | Buffer} bytes */
+const literal = (bytes) => JSON.stringify(Buffer.from(bytes).toString("latin1"));
+/** @param {string} expression An expression whose value is bytes. */
+const hex = (expression) => Buffer.from(JSON.parse(run(expression)), "latin1").toString("hex");
+
+test("JSON is read and written unchanged", () => {
+  const nested = "[".repeat(127) + "]".repeat(127);
+  const texts = String.raw`null true false 0 -1 2147483648 9007199254740991 -9007199254740992 1.5 -2.5e-7 1e+21
+    18446744073709551615 -170141183460469231731687303715884105728 "" "a\"\\\b\f\n\r\t\u0000\u001f/" "ÿé€😀�"
+    [] {} [1,[2,{"a":null}]] {"b":1,"2":2,"1":3,"é":4,"Ã©":5,"":6,"__proto__":{"x":7}} ${nested}`;
+  for (const text of texts.split(/\s+/)) assert.equal(run(`host.fromJson(${literal(text)})`), text);
+  const other = String.raw` { "\u0061" : [ "\ud83d\ude00\/" , 1E2 ] } `;
+  assert.equal(run(`host.fromJson(${literal(other)})`), '{"a":["😀/",100]}');
+  const types = `host.fromJson("[9007199254740991,9007199254740992,1e18]").map((it) => typeof it)`;
+  assert.equal(run(types), '["number","bigint","number"]');
+  assert.equal(run("typeof host.fromJson(host.toJson(2 ** 60))"), '"number"');
+  const odd = `[{ a: undefined, [Symbol()]: 1 }, Object.freeze([1, , undefined]), JSON.rawJSON("1.0")]`;
+  assert.equal(run(odd), "[{},[1,null,null],1.0]");
+});
+
+test("invalid JSON is refused", () => {
+  const texts =
+    String.raw`nul tru 01 - 1. .5 1e 1e999 +1 NaN " "\ "\x" "\u12" "\ud800" "\udc00" "\ud800\u0041" [ [1,] [,]
+    { {"a"} {"a":} {"a":1,} {a:1} 1,2 []] ${"[".repeat(128)}${"]".repeat(128)}`.split(/\s+/);
+  const bytes = ["22ff22", "22c08022", "22eda08022", "22e28222", "22f490808022", "220a22", "3100"];
+  for (const text of ["", ...texts, ...bytes.map((digits) => Buffer.from(digits, "hex"))]) {
+    assert.match(run(`host.fromJson(${literal(text)})`), /^"SyntaxError: .* at byte \d+/, String(text));
+  }
+});
+
+test("values without JSON are refused", () => {
+  const values = ["NaN", "[1 / 0]", String.raw`"\ud800"`, "() => 1", "Symbol()", "new Map()", "new Date()"];
+  for (const value of [...values, "({ get a() { return 1; } })", "const a = []; a.push(a); a"]) {
+    assert.match(run(value), /^"TypeError: /, value);
+  }
+});
+
+test("keys and integers have the encoding of Rust", () => {
+  assert.equal(hex(String.raw`host.toStringKey("a\0é😀")`), "6100ffc3a9f09f98800001");
+  assert.equal(hex("host.toIntegerKey(-2, 2, true)"), "7ffe");
+  assert.equal(hex("host.toIntegerKey(2n ** 64n - 2n, 8, false)"), "fffffffffffffffe");
+  assert.equal(hex("host.toLittleEndian(0x010203, 4)"), "03020100");
+  assert.equal(run(String.raw`host.fromLittleEndian("\0\x03\x02", 1, 2)`), "515");
+  for (const key of ["-128, 1, true", "255, 1, false", "-9223372036854775808n, 8, true", "-1, 8, true"]) {
+    const [value, ...type] = key.split(", ");
+    assert.equal(run(`host.fromIntegerKey(host.toIntegerKey(${key}), 0, ${type})`), value.replace("n", ""));
+  }
+  const wrong = [
+    "128, 1, true",
+    "-129, 1, true",
+    "256, 1",
+    "-1, 8",
+    "-1n, 8",
+    "2n ** 63n, 8, true",
+    "0.5, 4",
+  ];
+  for (const key of [...wrong, "2 ** 53, 8", "NaN, 4", "1, 9"]) {
+    assert.match(run(`host.toIntegerKey(${key})`), /^"RangeError: /, key);
+  }
+  assert.match(run(`host.fromIntegerKey("abc", 2, 2, false)`), /^"RangeError: /);
+  assert.match(run(String.raw`host.fromUtf8("\xff")`), /^"TypeError: /);
+});
+
+test("store takes bytes in every form of string, up to its limits", () => {
+  const large = `"x".repeat(1 << 19) + "y".repeat(1 << 19)`;
+  assert.equal(run(`host.put("€k".slice(1), ${large}); host.get("k") === ${large}`), "true");
+  const read = `host.putJson("k", { a: 1 }); [host.getJson("k"), host.has("k"), host.has("l"), host.get("l")]`;
+  assert.equal(run(read), '[{"a":1},true,false,null]');
+  assert.match(run(`host.put("k", ${large} + "z")`), /RangeError: a value has 1048577 bytes/);
+  assert.match(run(`host.get("k".repeat(1025))`), /RangeError: a key has 1025 bytes/);
+  assert.match(run(`host.get("€")`), /^"TypeError: /);
+});
+
+test("time and random numbers come from the header", () => {
+  assert.equal(run("[host.time(), new Date().toISOString()]"), `[${TIME_US},"2025-01-01T00:00:00.123Z"]`);
+  // xoroshiro128++ with the state 1, 0.
+  assert.equal(run("host.fromLittleEndian(host.randomBytes(8), 0, 8)", 1), String(2 ** 17 + 1));
+  assert.equal(run("Math.random()", 7), run("Math.random()", 7));
+  assert.notEqual(run("Math.random()", 7), run("Math.random()", 8));
+  const absent = "[typeof WeakRef, typeof performance, typeof setTimeout, typeof quorateHost]";
+  assert.deepEqual(new Set(JSON.parse(run(absent))), new Set(["undefined"]));
+});
+
+test("full stack is an exception, full memory a trap, and cycles are collected", () => {
+  assert.match(run("const f = () => f() + 1; f()"), /^"RangeError: /);
+  assert.equal(run("const f = (n) => n && f(n - 1) + 1; f(500)"), "500");
+  assert.throws(() => run("for (const a = []; ; ) a.push(new Uint8Array(1 << 20));"), /out of memory/);
+  const cycles = "for (let i = 0; i < 200; i++) { const a = { text: 'x'.repeat(1 << 20) }; a.self = a; } 1";
+  assert.equal(run(cycles), "1");
+});
+
+test("failure has the position in the source", () => {
+  assert.throws(() => run("fail"), /^Error: src\/a.ts:14: TypeError: cannot read property 'field' of null$/);
+  assert.throws(() => run("Promise.resolve().then(() => {}); 1"), /a module cannot wait/);
+  assert.throws(() => build("const f = () => { throw Error('no'); };\nf();"), {
+    message: "src/a.ts:11: Error: no; called from src/a.ts:12",
+  });
+  for (const code of ["Date.now()", "Math.random()", "quorateHost.get('k')"]) {
+    assert.throws(() => build(`\ntry { ${code}; } catch {}`), /src\/a.ts:12: .* not in top-level code/, code);
+  }
+  assert.throws(() => build("for (;;);"), /top-level code runs too long/);
+});
+
+test("module has only its own exports, and builds repeat", () => {
+  const names = WebAssembly.Module.exports(evaluator).map(({ name }) => name);
+  assert.deepEqual(names, ["memory", "quorate_abi_v1", "quorate_alloc", "quorate_apply"]);
+  const source = "quorateHost.register({ manifest: {}, schema: {}, exports: {} });";
+  assert.ok(build(source).equals(build(source)));
+});

@@ -1,0 +1,176 @@
+/* Converts between bytes and values of JavaScript. host.d.ts explains how a string holds bytes.
+ *
+ * A function that returns -1, NULL or JS_EXCEPTION has thrown an exception.
+ */
+
+#define SAFE_INTEGER_MAX ((1ll << 53) - 1)
+
+/* The result of an encoding. No JavaScript runs while it is in use. */
+static DynBuf encoded;
+
+/* Empties a buffer, and makes room for `capacity` bytes. Throws nothing. */
+static int reserve(DynBuf *buffer, size_t capacity) {
+    buffer->size = 0;
+    buffer->error = false;
+    return capacity <= buffer->allocated_size ? 0 : dbuf_claim(buffer, capacity);
+}
+
+static int throw_type_error(JSContext *ctx, const char *message) {
+    JS_ThrowTypeError(ctx, "%s", message);
+    return -1;
+}
+
+static int finish_encoding(JSContext *ctx) {
+    if (!encoded.error) return 0;
+    JS_ThrowOutOfMemory(ctx);
+    return -1;
+}
+
+static void release(JSContext *ctx, JSString *string) {
+    if (string) JS_FreeValue(ctx, JS_MKPTR(JS_TAG_STRING, string));
+}
+
+/* Returns a string in one piece. The caller releases it. */
+static JSString *to_flat(JSContext *ctx, JSValueConst value) {
+    if (JS_VALUE_GET_TAG(value) == JS_TAG_STRING) return JS_VALUE_GET_STRING(js_dup(value));
+    if (JS_VALUE_GET_TAG(value) != JS_TAG_STRING_ROPE) {
+        throw_type_error(ctx, "a string is expected");
+        return NULL;
+    }
+    JSValue flat = js_linearize_string_rope(ctx, value);
+    return JS_IsException(flat) ? NULL : JS_VALUE_GET_STRING(flat);
+}
+
+/* Returns a string whose characters are stored as bytes. The caller releases it. */
+static JSString *to_bytes(JSContext *ctx, JSValueConst value) {
+    JSString *wide = to_flat(ctx, value);
+    if (!wide || !wide->is_wide_char) return wide;
+    /* A part of a wide string stays wide. */
+    JSString *narrow = js_alloc_string(ctx, wide->len, 0);
+    uint16_t bits = 0;
+    if (narrow) {
+        for (uint32_t i = 0; i < wide->len; i++) {
+            bits |= str16(wide)[i];
+            str8(narrow)[i] = (uint8_t)str16(wide)[i];
+        }
+        str8(narrow)[wide->len] = 0;
+    }
+    release(ctx, wide);
+    if (bits <= 0xff) return narrow;
+    release(ctx, narrow);
+    throw_type_error(ctx, "bytes are expected, but a character is above 255");
+    return NULL;
+}
+
+static JSValue new_bytes(JSContext *ctx, const void *bytes, size_t length) {
+    return length ? js_new_string8_len(ctx, bytes, length) : js_empty_string(ctx->rt);
+}
+
+static JSValue take_encoded(JSContext *ctx) {
+    return finish_encoding(ctx) ? JS_EXCEPTION : new_bytes(ctx, encoded.buf, encoded.size);
+}
+
+static bool is_utf8(const uint8_t *bytes, size_t length) {
+    for (const uint8_t *at = bytes, *end = bytes + length; at < end;) {
+        if (*at < 0x80) {
+            at++;
+            continue;
+        }
+        const uint8_t *begin = at;
+        uint32_t character = utf8_decode_len(begin, end - begin, &at);
+        /* An error consumes one byte. */
+        if (at == begin + 1 || is_surrogate(character)) return false;
+    }
+    return true;
+}
+
+static JSValue new_text(JSContext *ctx, const uint8_t *bytes, size_t length) {
+    if (!is_utf8(bytes, length)) return JS_ThrowTypeError(ctx, "the bytes are not UTF-8");
+    return JS_NewStringLen(ctx, (const char *)bytes, length);
+}
+
+static void put_utf8(DynBuf *buffer, uint32_t character) {
+    uint8_t bytes[UTF8_CHAR_LEN_MAX];
+    dbuf_put(buffer, bytes, utf8_encode(bytes, character));
+}
+
+typedef enum { ESCAPE_NOTHING, ESCAPE_KEY, ESCAPE_JSON } Escape;
+
+static void put_json_escape(uint32_t character) {
+    static const char special[] = "\"\\\b\f\n\r\t", letters[] = "\"\\bfnrt";
+    const char *found = memchr(special, character, sizeof(special) - 1);
+    if (found) dbuf_put(&encoded, (char[]){'\\', letters[found - special]}, 2);
+    else dbuf_printf(&encoded, "\\u%04x", character);
+}
+
+/* Appends a string to `encoded`, in UTF-8. */
+static int put_text(JSContext *ctx, JSString *text, Escape escape) {
+    uint32_t i = 0;
+    if (!text->is_wide_char) {
+        const uint8_t *bytes = str8(text);
+        while (i < text->len && bytes[i] >= ' ' && bytes[i] < 0x80 && bytes[i] != '"' && bytes[i] != '\\') i++;
+        dbuf_put(&encoded, bytes, i);
+    }
+    while (i < text->len) {
+        uint32_t character = string_get(text, i++);
+        if (is_hi_surrogate(character) && i < text->len && is_lo_surrogate(string_get(text, i)))
+            character = from_surrogate(character, string_get(text, i++));
+        if (is_surrogate(character)) return throw_type_error(ctx, "a string has half of a surrogate pair");
+        if (character >= 0x80) put_utf8(&encoded, character);
+        else if (escape == ESCAPE_KEY && character == 0) dbuf_put(&encoded, "\0\xff", 2);
+        else if (escape == ESCAPE_JSON && (character < ' ' || character == '"' || character == '\\'))
+            put_json_escape(character);
+        else dbuf_putc(&encoded, character);
+    }
+    return 0;
+}
+
+static int put_string(JSContext *ctx, JSValueConst value, Escape escape) {
+    JSString *text = to_flat(ctx, value);
+    int result = text ? put_text(ctx, text, escape) : -1;
+    release(ctx, text);
+    return result;
+}
+
+static JSValue new_unsigned(JSContext *ctx, uint64_t value) {
+    return value <= SAFE_INTEGER_MAX ? js_int64(value) : JS_NewBigUint64(ctx, value);
+}
+
+static JSValue new_signed(JSContext *ctx, int64_t value) {
+    bool is_safe = -SAFE_INTEGER_MAX <= value && value <= SAFE_INTEGER_MAX;
+    return is_safe ? js_int64(value) : JS_NewBigInt64(ctx, value);
+}
+
+/* Returns the bits of a number or bigint that fits into `width` bytes. Runs no JavaScript. */
+static int to_integer(JSContext *ctx, JSValueConst value, uint32_t width, bool is_signed, uint64_t *bits) {
+    bool fits;
+    if (JS_IsNumber(value)) {
+        double number;
+        JS_ToFloat64(ctx, &number, value);
+        fits = number == trunc(number) && fabs(number) <= (double)SAFE_INTEGER_MAX && (is_signed || number >= 0);
+        *bits = fits ? (int64_t)number : 0;
+    } else if (JS_IsBigInt(value)) {
+        if (JS_ToBigUint64(ctx, bits, value)) return -1;
+        JSValue again = is_signed ? JS_NewBigInt64(ctx, *bits) : JS_NewBigUint64(ctx, *bits);
+        if (JS_IsException(again)) return -1;
+        fits = JS_IsStrictEqual(ctx, value, again);
+        JS_FreeValue(ctx, again);
+    } else {
+        return throw_type_error(ctx, "an integer is expected");
+    }
+    uint64_t from_zero = is_signed ? *bits + (1ull << (8 * width - 1)) : *bits;
+    if (fits && (width == 8 || from_zero >> (8 * width) == 0)) return 0;
+    JS_ThrowRangeError(ctx, "not %s integer of %u bits", is_signed ? "a signed" : "an unsigned", 8 * width);
+    return -1;
+}
+
+static int to_size(JSContext *ctx, JSValueConst value, uint32_t *size) {
+    if (JS_VALUE_GET_TAG(value) == JS_TAG_INT && JS_VALUE_GET_INT(value) >= 0) {
+        *size = JS_VALUE_GET_INT(value);
+        return 0;
+    }
+    uint64_t bits;
+    if (to_integer(ctx, value, 4, false, &bits)) return -1;
+    *size = bits;
+    return 0;
+}

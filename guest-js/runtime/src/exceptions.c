@@ -1,0 +1,136 @@
+/* Ends a call after an exception, and translates positions in the bundle to positions in the source. */
+
+/* File name of the bundle in stack traces. */
+#define BUNDLE "quorate:bundle"
+/* A node cuts longer texts. */
+#define TEXT_BYTES_MAX 4096
+#define MESSAGE_BYTES_MAX 2048
+#define FRAMES_MAX 8
+
+/* The start of a part of the bundle that comes from one line of the source. build.mjs writes these. */
+typedef struct {
+    uint32_t line, column;
+    uint32_t source_line;
+    /* Offset of the file's name in `names`. */
+    uint32_t name;
+    uint32_t is_library;
+} Position;
+
+typedef struct {
+    /* In the order of the bundle. */
+    const Position *table;
+    size_t count;
+    const char *names;
+} SourceMap;
+
+static SourceMap source_map;
+
+/* Needs no allocation, because the memory may be full. */
+static struct {
+    char bytes[TEXT_BYTES_MAX];
+    size_t length;
+} report;
+
+static void add_to_report(const char *text, size_t length) {
+    length = min_uint32(length, sizeof(report.bytes) - report.length);
+    memcpy(report.bytes + report.length, text, length);
+    report.length += length;
+}
+
+static void add_string_to_report(const char *text) { add_to_report(text, strlen(text)); }
+
+static void add_position_to_report(const Position *position) {
+    char digits[12];
+    add_string_to_report(source_map.names + position->name);
+    add_string_to_report(":");
+    add_to_report(digits, u32toa(digits, position->source_line));
+}
+
+static uint32_t take_decimal(const char **at) {
+    uint32_t number = 0;
+    while (is_digit(**at)) number = 10 * number + (*(*at)++ - '0');
+    return number;
+}
+
+/* Reads `quorate:bundle:LINE:COLUMN`. Returns NULL if that part of the bundle has no source. */
+static const Position *take_position(const char **at) {
+    *at += sizeof(BUNDLE);
+    uint32_t line = take_decimal(at);
+    if (**at == ':') ++*at;
+    uint32_t column = take_decimal(at);
+    size_t low = 0, high = source_map.count;
+    while (low < high) {
+        size_t middle = (low + high) / 2;
+        const Position *it = &source_map.table[middle];
+        if (it->line < line || (it->line == line && it->column <= column)) low = middle + 1;
+        else high = middle;
+    }
+    return low && source_map.table[low - 1].line == line ? &source_map.table[low - 1] : NULL;
+}
+
+/* Adds a text that may contain a stack trace. */
+static void add_translated_to_report(const char *text, size_t length) {
+    const char *end = text + length;
+    for (const char *found; (found = strstr(text, BUNDLE ":"));) {
+        add_to_report(text, found - text);
+        text = found;
+        const Position *position = take_position(&text);
+        if (position) add_position_to_report(position);
+        else add_to_report(found, text - found);
+    }
+    add_to_report(text, end - text);
+}
+
+/* Adds the frames of a stack trace, which has lines such as `    at NAME (POSITION)`. Returns the innermost
+ * one.
+ */
+static const Position *add_frames_to_report(const char *stack, bool with_libraries) {
+    const Position *innermost = NULL;
+    int frames = 0;
+    for (const char *at = stack; frames < FRAMES_MAX && (at = strstr(at, BUNDLE ":"));) {
+        const Position *position = take_position(&at);
+        if (!position || (position->is_library && !with_libraries)) continue;
+        /* The host shows the innermost one. */
+        if (frames++) {
+            add_string_to_report(frames == 2 ? "; called from " : ", ");
+            add_position_to_report(position);
+        } else {
+            innermost = position;
+        }
+    }
+    return innermost;
+}
+
+static _Noreturn void fail(const char *message) { abort_call(message, strlen(message), "", 0, 0); }
+
+/* Ends the call with the message in `report`, and the stack of `error`. */
+static _Noreturn void fail_at(JSValueConst error) {
+    JSValue stack = JS_IsObject(error) ? JS_GetProperty(context, error, JS_ATOM_stack) : JS_UNDEFINED;
+    const char *trace = JS_IsString(stack) ? JS_ToCString(context, stack) : NULL;
+    const Position *position = trace ? add_frames_to_report(trace, false) : NULL;
+    if (trace && !position) position = add_frames_to_report(trace, true);
+    const char *file = position ? source_map.names + position->name : "";
+    abort_call(report.bytes, report.length, file, strlen(file), position ? position->source_line : 0);
+}
+
+/* Ends the call. Unlike an exception, this cannot be caught. */
+static _Noreturn void fail_here(const char *message) {
+    JS_ThrowPlainError(context, "%s", message);
+    JSValue error = JS_GetException(context);
+    if (JS_IsObject(error)) build_backtrace(context, error, JS_UNDEFINED, NULL, 0, 0, 0);
+    report.length = 0;
+    add_string_to_report(message);
+    fail_at(error);
+}
+
+static _Noreturn void fail_with_exception(void) {
+    JSValue error = JS_GetException(context);
+    /* QuickJS throws null if it has no memory for an error. */
+    if (JS_IsNull(error)) fail("out of memory, or `throw null`");
+    const char *message = JS_ToCString(context, error);
+    if (!message) message = "an exception that cannot be shown";
+    report.length = 0;
+    if (!JS_IsError(error)) add_string_to_report("thrown value: ");
+    add_to_report(message, strnlen(message, MESSAGE_BYTES_MAX));
+    fail_at(error);
+}

@@ -1,0 +1,318 @@
+/* The functions of host.d.ts. QuickJS fills missing arguments with `undefined`. */
+
+#define HOST_FUNCTION(name)                                                                                \
+    static JSValue host_##name(JSContext *ctx, JSValueConst self, int count, JSValueConst *arguments)
+
+#define KEY_BYTES_MAX 1024
+#define VALUE_BYTES_MAX (1 << 20)
+/* Room for the results of one scan, unless the first entry is larger. */
+#define SCAN_BYTES_PER_ENTRY 256
+#define SCAN_BYTES_MAX (64 << 10)
+#define SESSION_BYTES 16
+
+/* The result of a read from the store. */
+static DynBuf fetched;
+
+static JSValue input_part(JSContext *ctx, JSValueConst *arguments, bool is_json) {
+    if (!call.rest) fail_here(ONLY_IN_HANDLERS("the input exists"));
+    uint32_t offset, length;
+    if (to_size(ctx, arguments[0], &offset)) return JS_EXCEPTION;
+    if (JS_IsUndefined(arguments[1])) length = call.rest_length - offset;
+    else if (to_size(ctx, arguments[1], &length)) return JS_EXCEPTION;
+    if (offset > call.rest_length || length > call.rest_length - offset)
+        return JS_ThrowRangeError(ctx, "the input is too short");
+    return is_json ? decode_json(ctx, call.rest + offset, length) : new_bytes(ctx, call.rest + offset, length);
+}
+
+HOST_FUNCTION(input) { return input_part(ctx, arguments, false); }
+HOST_FUNCTION(input_json) { return input_part(ctx, arguments, true); }
+
+static const Header *header(void) {
+    require_header(ONLY_IN_HANDLERS("the context exists"));
+    return call.header;
+}
+
+HOST_FUNCTION(time) { return js_number(now_us()); }
+HOST_FUNCTION(index) { return js_number(header()->index); }
+HOST_FUNCTION(position) { return js_uint32(header()->position); }
+
+HOST_FUNCTION(session) {
+    return header()->has_session ? new_bytes(ctx, header()->session, SESSION_BYTES) : JS_UNDEFINED;
+}
+
+HOST_FUNCTION(random_bytes) {
+    uint32_t length;
+    if (to_size(ctx, arguments[0], &length)) return JS_EXCEPTION;
+    reserve(&encoded, length);
+    while (encoded.size < length && !encoded.error)
+        dbuf_put(&encoded, &(uint64_t){next_random()}, min_uint32(8, length - encoded.size));
+    return take_encoded(ctx);
+}
+
+/* The host would trap too, but without the position in the source. */
+static bool is_too_long(JSContext *ctx, const char *subject, size_t length, size_t max) {
+    if (length > max) JS_ThrowRangeError(ctx, "a %s has %zu bytes, at most %zu are allowed", subject, length, max);
+    return length > max;
+}
+
+static void require_store(void) { require_header(ONLY_IN_HANDLERS("the data exists")); }
+
+static JSString *to_key(JSContext *ctx, JSValueConst value) {
+    require_store();
+    JSString *key = to_bytes(ctx, value);
+    if (!key || !is_too_long(ctx, "key", key->len, KEY_BYTES_MAX)) return key;
+    release(ctx, key);
+    return NULL;
+}
+
+static JSValue read_value(JSContext *ctx, JSValueConst key_value, bool is_json) {
+    JSString *key = to_key(ctx, key_value);
+    if (!key) return JS_EXCEPTION;
+    int64_t length = store_get(str8(key), key->len, fetched.buf, fetched.allocated_size);
+    bool has_room = length <= (int64_t)fetched.allocated_size;
+    if (!has_room && (has_room = !reserve(&fetched, length))) store_get(str8(key), key->len, fetched.buf, length);
+    release(ctx, key);
+    if (!has_room) return JS_ThrowOutOfMemory(ctx);
+    if (length < 0) return JS_UNDEFINED;
+    return is_json ? decode_json(ctx, fetched.buf, length) : new_bytes(ctx, fetched.buf, length);
+}
+
+HOST_FUNCTION(get) { return read_value(ctx, arguments[0], false); }
+HOST_FUNCTION(get_json) { return read_value(ctx, arguments[0], true); }
+
+HOST_FUNCTION(has) {
+    JSString *key = to_key(ctx, arguments[0]);
+    if (!key) return JS_EXCEPTION;
+    bool exists = store_get(str8(key), key->len, fetched.buf, 0) >= 0;
+    release(ctx, key);
+    return js_bool(exists);
+}
+
+static JSValue write_value(JSContext *ctx, JSValueConst key_value, const uint8_t *value, size_t length) {
+    JSString *key = is_too_long(ctx, "value", length, VALUE_BYTES_MAX) ? NULL : to_key(ctx, key_value);
+    if (!key) return JS_EXCEPTION;
+    store_put(str8(key), key->len, value, length);
+    release(ctx, key);
+    return JS_UNDEFINED;
+}
+
+HOST_FUNCTION(put) {
+    JSString *value = to_bytes(ctx, arguments[1]);
+    JSValue result = value ? write_value(ctx, arguments[0], str8(value), value->len) : JS_EXCEPTION;
+    release(ctx, value);
+    return result;
+}
+
+HOST_FUNCTION(put_json) {
+    if (encode_json(ctx, arguments[1])) return JS_EXCEPTION;
+    return write_value(ctx, arguments[0], encoded.buf, encoded.size);
+}
+
+HOST_FUNCTION(delete) {
+    JSString *key = to_key(ctx, arguments[0]);
+    if (!key) return JS_EXCEPTION;
+    store_delete(str8(key), key->len);
+    release(ctx, key);
+    return JS_UNDEFINED;
+}
+
+HOST_FUNCTION(delete_range) {
+    require_store();
+    uint32_t limit;
+    if (to_size(ctx, arguments[2], &limit)) return JS_EXCEPTION;
+    JSString *start = to_bytes(ctx, arguments[0]), *end = start ? to_bytes(ctx, arguments[1]) : NULL;
+    JSValue result = JS_EXCEPTION;
+    if (end) result = js_uint32(store_delete_range(str8(start), start->len, str8(end), end->len, limit));
+    release(ctx, start);
+    release(ctx, end);
+    return result;
+}
+
+static JSValue scan(JSContext *ctx, JSString *start, JSString *end, uint32_t flags, uint32_t limit) {
+    /* Not the size of the buffer: then the number of entries would depend on earlier calls. */
+    int64_t capacity = min_int64((int64_t)limit * SCAN_BYTES_PER_ENTRY + KEY_BYTES_MAX, SCAN_BYTES_MAX), found;
+    do {
+        if (reserve(&fetched, capacity)) return JS_ThrowOutOfMemory(ctx);
+        found = store_scan(str8(start), start->len, str8(end), end->len, flags, limit, fetched.buf, capacity);
+        capacity = -found;
+    } while (found < 0);
+
+    JSValue list = JS_NewArray(ctx);
+    if (JS_IsException(list)) return list;
+    const uint8_t *at = fetched.buf;
+    for (uint32_t entries = (uint32_t)found; entries; entries--) {
+        uint32_t lengths[] = {get_u32(at), get_u32(at + 4)};
+        at += sizeof(lengths);
+        for (size_t i = 0; i < countof(lengths); at += lengths[i++]) {
+            JSValue part = new_bytes(ctx, at, lengths[i]);
+            if (JS_IsException(part) || add_fast_array_element(ctx, JS_VALUE_GET_OBJ(list), part, JS_PROP_THROW) < 0) {
+                JS_FreeValue(ctx, list);
+                return JS_EXCEPTION;
+            }
+        }
+    }
+    return list;
+}
+
+HOST_FUNCTION(scan) {
+    require_store();
+    uint32_t flags, limit;
+    if (to_size(ctx, arguments[2], &flags) || to_size(ctx, arguments[3], &limit)) return JS_EXCEPTION;
+    JSString *start = to_bytes(ctx, arguments[0]), *end = start ? to_bytes(ctx, arguments[1]) : NULL;
+    JSValue result = end ? scan(ctx, start, end, flags, limit) : JS_EXCEPTION;
+    release(ctx, start);
+    release(ctx, end);
+    return result;
+}
+
+HOST_FUNCTION(session_client) {
+    require_store();
+    JSString *session = to_bytes(ctx, arguments[0]);
+    if (!session) return JS_EXCEPTION;
+    bool is_valid = session->len == SESSION_BYTES;
+    int64_t length = is_valid ? session_client(str8(session), fetched.buf, fetched.allocated_size) : -1;
+    release(ctx, session);
+    if (!is_valid) return JS_ThrowRangeError(ctx, "a session has 16 bytes");
+    return length < 0 ? JS_UNDEFINED : new_text(ctx, fetched.buf, length);
+}
+
+HOST_FUNCTION(emit) {
+    require_header(ONLY_IN_HANDLERS("timers and requests exist"));
+    JSString *effect = to_bytes(ctx, arguments[0]);
+    if (!effect) return JS_EXCEPTION;
+    emit_effect(str8(effect), effect->len);
+    release(ctx, effect);
+    return JS_UNDEFINED;
+}
+
+HOST_FUNCTION(log) {
+    uint32_t level;
+    size_t length;
+    if (to_size(ctx, arguments[0], &level)) return JS_EXCEPTION;
+    const char *text = JS_ToCStringLen(ctx, &length, arguments[1]);
+    if (!text) return JS_EXCEPTION;
+    report.length = 0;
+    add_translated_to_report(text, length);
+    JS_FreeCString(ctx, text);
+    log_line(level, report.bytes, report.length);
+    return JS_UNDEFINED;
+}
+
+HOST_FUNCTION(to_utf8) {
+    reserve(&encoded, 0);
+    return put_string(ctx, arguments[0], ESCAPE_NOTHING) ? JS_EXCEPTION : take_encoded(ctx);
+}
+
+HOST_FUNCTION(to_string_key) {
+    reserve(&encoded, 0);
+    if (put_string(ctx, arguments[0], ESCAPE_KEY)) return JS_EXCEPTION;
+    dbuf_put(&encoded, "\0\1", 2);
+    return take_encoded(ctx);
+}
+
+HOST_FUNCTION(to_json) { return encode_json(ctx, arguments[0]) ? JS_EXCEPTION : take_encoded(ctx); }
+
+static JSValue decode(JSContext *ctx, JSValueConst value, bool is_json) {
+    JSString *bytes = to_bytes(ctx, value);
+    if (!bytes) return JS_EXCEPTION;
+    JSValue result = is_json ? decode_json(ctx, str8(bytes), bytes->len) : new_text(ctx, str8(bytes), bytes->len);
+    release(ctx, bytes);
+    return result;
+}
+
+HOST_FUNCTION(from_utf8) { return decode(ctx, arguments[0], false); }
+HOST_FUNCTION(from_json) { return decode(ctx, arguments[0], true); }
+
+static int to_width(JSContext *ctx, JSValueConst value, uint32_t *width) {
+    if (to_size(ctx, value, width)) return -1;
+    if (1 <= *width && *width <= 8) return 0;
+    JS_ThrowRangeError(ctx, "an integer has 1 to 8 bytes");
+    return -1;
+}
+
+/* Reverses the lowest `width` bytes. */
+static uint64_t reverse_bytes(uint64_t bits, uint32_t width) { return bswap64(bits) >> (64 - 8 * width); }
+
+static uint64_t sign_bit(uint32_t width) { return 1ull << (8 * width - 1); }
+
+HOST_FUNCTION(to_little_endian) {
+    uint32_t width;
+    uint64_t bits;
+    if (to_width(ctx, arguments[1], &width) || to_integer(ctx, arguments[0], width, false, &bits))
+        return JS_EXCEPTION;
+    return new_bytes(ctx, &bits, width);
+}
+
+HOST_FUNCTION(to_integer_key) {
+    uint32_t width;
+    uint64_t bits;
+    bool is_signed = JS_ToBool(ctx, arguments[2]);
+    if (to_width(ctx, arguments[1], &width) || to_integer(ctx, arguments[0], width, is_signed, &bits))
+        return JS_EXCEPTION;
+    bits = reverse_bytes(is_signed ? bits ^ sign_bit(width) : bits, width);
+    return new_bytes(ctx, &bits, width);
+}
+
+/* Reads the integer that the arguments `bytes`, `offset` and `width` describe, little-endian. */
+static int read_integer(JSContext *ctx, JSValueConst *arguments, uint32_t *width, uint64_t *bits) {
+    uint32_t offset;
+    if (to_size(ctx, arguments[1], &offset) || to_width(ctx, arguments[2], width)) return -1;
+    JSString *bytes = to_bytes(ctx, arguments[0]);
+    if (!bytes) return -1;
+    bool is_inside = (uint64_t)offset + *width <= bytes->len;
+    *bits = 0;
+    if (is_inside) memcpy(bits, str8(bytes) + offset, *width);
+    else JS_ThrowRangeError(ctx, "the bytes end within an integer");
+    release(ctx, bytes);
+    return is_inside ? 0 : -1;
+}
+
+HOST_FUNCTION(from_little_endian) {
+    uint32_t width;
+    uint64_t bits;
+    return read_integer(ctx, arguments, &width, &bits) ? JS_EXCEPTION : new_unsigned(ctx, bits);
+}
+
+HOST_FUNCTION(from_integer_key) {
+    uint32_t width;
+    uint64_t bits;
+    if (read_integer(ctx, arguments, &width, &bits)) return JS_EXCEPTION;
+    bits = reverse_bytes(bits, width);
+    return JS_ToBool(ctx, arguments[3]) ? new_signed(ctx, bits - sign_bit(width)) : new_unsigned(ctx, bits);
+}
+
+typedef struct {
+    const char *name;
+    JSCFunction *function;
+    int arguments;
+} HostFunction;
+
+static const HostFunction host_functions[] = {
+    {"input", host_input, 2},
+    {"inputJson", host_input_json, 2},
+    {"time", host_time, 0},
+    {"index", host_index, 0},
+    {"position", host_position, 0},
+    {"session", host_session, 0},
+    {"randomBytes", host_random_bytes, 1},
+    {"get", host_get, 1},
+    {"getJson", host_get_json, 1},
+    {"has", host_has, 1},
+    {"put", host_put, 2},
+    {"putJson", host_put_json, 2},
+    {"delete", host_delete, 1},
+    {"deleteRange", host_delete_range, 3},
+    {"scan", host_scan, 4},
+    {"sessionClient", host_session_client, 1},
+    {"emit", host_emit, 1},
+    {"log", host_log, 2},
+    {"toUtf8", host_to_utf8, 1},
+    {"fromUtf8", host_from_utf8, 1},
+    {"toJson", host_to_json, 1},
+    {"fromJson", host_from_json, 1},
+    {"toLittleEndian", host_to_little_endian, 2},
+    {"fromLittleEndian", host_from_little_endian, 3},
+    {"toStringKey", host_to_string_key, 1},
+    {"toIntegerKey", host_to_integer_key, 3},
+    {"fromIntegerKey", host_from_integer_key, 4},
+};

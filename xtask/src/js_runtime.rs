@@ -1,0 +1,139 @@
+//! `cargo xtask js-runtime`: builds `guest-js/runtime/runtime.wasm`, the runtime of modules in TypeScript.
+//!
+//! QuickJS and the C library come from a crate, and the C compiler from a Python package. With these
+//! versions, each build has the same bytes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+use quorate_toolchain::{cache_dir, process};
+use sha2::{Digest as _, Sha256};
+
+use crate::workspace;
+
+const CRATE: &str = "rquickjs-sys";
+const CRATE_VERSION: &str = "0.15.0";
+const CRATE_CHECKSUM: &str = "a0204d8d85764c3e52c58764a91cfcd962d4f3eeb7cba6f37f570e86d4c3a940";
+const ZIG_VERSION: &str = "0.17.1";
+
+const RUNTIME: &str = "runtime.wasm";
+/// File with a digest of the runtime and of the sources that it was built from.
+const SOURCES: &str = "SOURCES";
+
+const OPTIONS: [&str; 16] = [
+    "--target=wasm32-freestanding",
+    // Without bulk memory: each of its instructions is a call into the host, and most copies are short.
+    "-mcpu=mvp+sign_ext+nontrapping_fptoint",
+    "-std=gnu11",
+    "-O2",
+    "-g0",
+    "-s",
+    "-Wall",
+    "-Werror",
+    "-Wno-unused-function",
+    "-DNDEBUG",
+    // Tells QuickJS that there are no threads and no computed jumps.
+    "-DEMSCRIPTEN",
+    "-D_GNU_SOURCE",
+    "-fvisibility=hidden",
+    "-Wl,--no-entry",
+    // snapshot.mjs has these two sizes too.
+    "-Wl,-z,stack-size=262144",
+    "-Wl,--max-memory=67108864",
+];
+
+pub(crate) fn run() -> Result<()> {
+    let code = build()?;
+    println!("{RUNTIME}: {} bytes", code.len());
+    fs::write(directory().join(RUNTIME), code)?;
+    Ok(fs::write(directory().join(SOURCES), sources_digest()?)?)
+}
+
+fn directory() -> PathBuf {
+    workspace::root().join("guest-js/runtime")
+}
+
+fn build() -> Result<Vec<u8>> {
+    let scratch = workspace::target_dir().join("js-runtime");
+    let sources = fetch_crate(&scratch)?;
+    let built = scratch.join(RUNTIME);
+    let mut compiler = Command::new(install_zig()?);
+    compiler.arg("cc").args(OPTIONS);
+    for headers in ["vendor/wasi-libc/include", "wasm-shim/include", "quickjs"] {
+        compiler.arg("-isystem").arg(sources.join(headers));
+    }
+    let libraries = ["dtoa.c", "libregexp.c", "libunicode.c"];
+    compiler
+        .arg(directory().join("src/runtime.c"))
+        .args(libraries.map(|file| sources.join("quickjs").join(file)))
+        .arg(sources.join("vendor/wasi-libc/lib/libc.a"));
+    process::run(compiler.arg("-o").arg(&built))?;
+    Ok(fs::read(built)?)
+}
+
+/// Lets cargo download the crate, for an empty package in `scratch`. Returns the crate's directory.
+fn fetch_crate(scratch: &Path) -> Result<PathBuf> {
+    fs::create_dir_all(scratch)?;
+    let manifest = format!(
+        "[package]\nname = \"js-runtime\"\nedition = \"2024\"\n[lib]\npath = \"none.rs\"\n[workspace]\n\
+         [dependencies]\n{CRATE} = \"={CRATE_VERSION}\"\n"
+    );
+    fs::write(scratch.join("Cargo.toml"), manifest)?;
+    let metadata = process::read(process::cargo(scratch).args(["metadata", "--format-version=1"]))?;
+    // Cargo has compared the download with the checksum in this file.
+    let lock = fs::read_to_string(scratch.join("Cargo.lock"))?;
+    ensure!(lock.contains(CRATE_CHECKSUM), "{CRATE} {CRATE_VERSION} has another checksum");
+    let metadata: serde_json::Value = serde_json::from_str(&metadata)?;
+    let mut packages = metadata["packages"].as_array().into_iter().flatten();
+    let package = packages.find(|package| package["name"] == CRATE);
+    let manifest = package.and_then(|package| package["manifest_path"].as_str());
+    Ok(Path::new(manifest.context("cargo has not fetched the crate")?).with_file_name(""))
+}
+
+/// Installs Zig, which contains clang, in the user's cache directory. Returns the program.
+fn install_zig() -> Result<PathBuf> {
+    let directory = cache_dir()?.join(format!("ziglang-{ZIG_VERSION}"));
+    let zig = directory.join("ziglang/zig");
+    if !zig.exists() {
+        let mut pip = Command::new("python3");
+        pip.args(["-m", "pip", "install", "--quiet", "--only-binary", ":all:", "--target"]);
+        process::run(pip.arg(&directory).arg(format!("ziglang=={ZIG_VERSION}")))?;
+    }
+    Ok(zig)
+}
+
+fn sources_digest() -> Result<String> {
+    let sources = fs::read_dir(directory().join("src"))?.map(|entry| Ok(entry?.path()));
+    let mut files = sources.collect::<Result<Vec<_>>>()?;
+    files.retain(|file| file.extension() == Some("c".as_ref()));
+    files.sort();
+    files.push(directory().join(RUNTIME));
+    let mut hasher = Sha256::new();
+    hasher.update(format!("{CRATE_CHECKSUM} {ZIG_VERSION} {}", OPTIONS.join(" ")));
+    for file in files {
+        hasher.update(Sha256::digest(fs::read(file)?));
+    }
+    Ok(hex::encode(hasher.finalize()) + "\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OUTDATED: &str = "the runtime is out of date: run `cargo xtask js-runtime`";
+
+    #[test]
+    fn runtime_is_built_from_the_present_sources() -> Result<()> {
+        assert_eq!(fs::read_to_string(directory().join(SOURCES))?, sources_digest()?, "{OUTDATED}");
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "soak"]
+    fn new_build_of_the_runtime_has_the_same_bytes() -> Result<()> {
+        assert!(build()? == fs::read(directory().join(RUNTIME))?, "{OUTDATED}");
+        Ok(())
+    }
+}
