@@ -1,7 +1,7 @@
 //! Embeds the files that `quorate new` writes: the sources of the SDK, and the templates.
 //!
 //! A template is a crate in `modules/`, so the workspace compiles and tests it. Its manifest has the versions of
-//! this workspace.
+//! this workspace. The files for TypeScript are in `guest-js/`.
 
 #[path = "build/lock.rs"]
 mod lock;
@@ -89,7 +89,24 @@ const TEMPLATES: [TemplateSource; 6] = [
 ];
 
 /// The embedded parts of a crate's directory.
-const CRATE_PARTS: [&str; 5] = ["src", "tests", "build.rs", "clippy.toml", "behaviour.jsonl"];
+const CRATE_PARTS: [&str; 13] = [
+    "src",
+    "tests",
+    "build.rs",
+    "clippy.toml",
+    "behaviour.jsonl",
+    // Not all of `web`: cargo would watch its installed packages.
+    "web/.env",
+    "web/.gitignore",
+    "web/README.md",
+    "web/biome.json",
+    "web/index.html",
+    "web/package.json",
+    "web/src",
+    "web/tsconfig.json",
+];
+/// `quorate dev --watch` generates this file of a template.
+const WEB_CLIENT: &str = "web/src/client.ts";
 
 fn main() {
     // Not `env!`: the checkout may have moved since this script was compiled.
@@ -111,6 +128,7 @@ fn main() {
     code += "];\n\n";
     let lock = embedder.write("Cargo.lock", &lock::for_dependencies(&lock, &dependencies));
     code += &format!("const LOCK: &str = {lock};\n");
+    code += &format!("const TYPESCRIPT: &[File] = &[\n{}];\n", embedder.typescript());
     embedder.write("embedded.rs", &code);
 }
 
@@ -192,6 +210,23 @@ impl Embedder<'_> {
         entries + &format!("    (\"Cargo.toml\", {included}),\n")
     }
 
+    /// Returns the entries of the constant `TYPESCRIPT`: the library and the templates.
+    fn typescript(&self) -> String {
+        let folder = self.root.join("guest-js");
+        let mut files = Vec::new();
+        for part in ["sdk", "templates"] {
+            println!("cargo::rerun-if-changed={}", folder.join(part).display());
+            self.collect(&folder, part, &[], &mut files);
+        }
+        files.sort();
+        let files = files.iter().map(|file| (file.as_str(), file.as_str()));
+        let entry = |(path, source): (&str, &str)| {
+            let source = folder.join(source).display().to_string();
+            format!("    ({path:?}, include_str!({source:?})),\n")
+        };
+        files.chain([("sdk/host.d.ts", "runtime/host.d.ts")]).map(entry).collect()
+    }
+
     /// Returns the files of a crate that calls the module.
     fn client_program(&self, template: &TemplateSource) -> [(&'static str, String); 2] {
         let [command, query] = template.methods;
@@ -225,7 +260,7 @@ impl Embedder<'_> {
         let mut entries = String::new();
         let manifest = self.write(&format!("{folder}/Cargo.toml"), &generated.manifest);
         entries += &format!("        (\"Cargo.toml\", {manifest}),\n");
-        for file in self.files(&folder, &[]) {
+        for file in self.files(&folder, &[WEB_CLIENT]) {
             let text = self.read(&format!("{folder}/{file}"));
             has_name |= text.contains(&name_option);
             let text = text.replace(&format!("    {name_option}\n"), "");

@@ -66,6 +66,11 @@ impl Workspace {
     pub(crate) fn template_manifest(&self, text: &str) -> GeneratedManifest {
         let manifest = parse(text);
         let mut output = String::from(HEAD);
+        if let Some(Value::Table(settings)) =
+            manifest["package"].get("metadata").and_then(|metadata| metadata.get("quorate"))
+        {
+            output += &format!("\n[package.metadata.quorate]\n{settings}");
+        }
         let mut all = Vec::new();
         for kind in ["dependencies", "dev-dependencies"] {
             let Some(Value::Table(of_kind)) = manifest.get(kind) else {

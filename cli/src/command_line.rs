@@ -48,8 +48,8 @@ pub(crate) enum Command {
     Console(console::ConsoleArgs),
     /// Compile a module for a node, from standard input to standard output
     #[command(hide = true)]
-    Compile,
-    /// Create a crate for a module
+    Compile(crate::commands::compile::CompileArgs),
+    /// Create a project for a module, in Rust or TypeScript
     #[command(after_help = new::HELP)]
     New(new::NewArgs),
     /// Build, check, deploy and inspect modules

@@ -16,6 +16,7 @@ mod options;
 mod payload;
 mod snapshot_file;
 mod terminal;
+mod typescript;
 
 use std::process::ExitCode;
 
@@ -50,7 +51,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Serve(args) => serve::run(args, options),
         Command::Dev(args) => dev::run(args, options),
         Command::Console(args) => online(console::run(args, options), options),
-        Command::Compile => compile::run(),
+        Command::Compile(args) => compile::run(args),
         Command::New(args) => new::run(args, options),
         Command::Module(command) => module::run(command, options),
         Command::Call(args) => online(call::run(args, options), options),

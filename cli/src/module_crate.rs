@@ -34,7 +34,7 @@ const QUICK_SETTINGS: [&str; 6] = [
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CrateArgs {
-    /// Directory of the crate
+    /// Directory with Cargo.toml or package.json
     #[arg(default_value = ".", value_name = "DIR")]
     pub(crate) dir: PathBuf,
     /// Crate to build, if the directory is a workspace
@@ -53,8 +53,9 @@ impl CrateArgs {
             return Ok(manifest);
         }
         let text = format!("there is no crate in {}", self.dir.display());
-        Err(CliError::new(Exit::USAGE, Slug::NoModuleCrate, text)
-            .hint("use the directory with Cargo.toml, or create a crate: quorate new DIR"))
+        Err(CliError::new(Exit::USAGE, Slug::NoModuleCrate, text).hint(
+            "use the directory with Cargo.toml or package.json, or create one: quorate new DIR",
+        ))
     }
 }
 

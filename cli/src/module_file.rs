@@ -18,7 +18,9 @@ pub(crate) fn read_module(file: &Path) -> Result<Vec<u8>> {
 
 pub(crate) fn write_atomically(file: &Path, code: &[u8]) -> Result<()> {
     let incoming = file.with_extension("wasm.incoming");
-    fs::write(&incoming, code)
+    file.parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| fs::write(&incoming, code))
         .and_then(|()| fs::rename(&incoming, file))
         .map_err(|error| CliError::host(format!("cannot write {}: {error}", file.display())))
 }

@@ -3,10 +3,20 @@
 
 use std::io::{self, Read as _, Write as _};
 
+use clap::Args;
+
 use crate::error::{CliError, Result};
 use crate::exit_code::Exit;
+use crate::typescript::quickjs_version;
 
-pub(crate) fn run() -> Result {
+#[derive(Debug, Args)]
+pub(crate) struct CompileArgs {
+    /// Keep the compiled code of QuickJS in the user's cache directory
+    #[arg(long)]
+    reuse: bool,
+}
+
+pub(crate) fn run(args: &CompileArgs) -> Result {
     let failed = |action: &str, error: io::Error| CliError::host(format!("{action}: {error}"));
     end_with_parent().map_err(|error| failed("watch for the node's end", error))?;
     // If memory runs out, the kernel should kill this process and not the node. The node also limits
@@ -14,7 +24,12 @@ pub(crate) fn run() -> Result {
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     let mut code = Vec::new();
     io::stdin().read_to_end(&mut code).map_err(|error| failed("read the module", error))?;
-    let compiled = quorate_engine::compile(&code).map_err(|fault| CliError::host(fault.message))?;
+    let is_reusable = args.reuse && quickjs_version(&code).is_some();
+    let compiled = match quorate_toolchain::cache_dir() {
+        Ok(cache) if is_reusable => quorate_engine::compile_reusing(&code, &cache.join("code")),
+        _ => quorate_engine::compile(&code),
+    };
+    let compiled = compiled.map_err(|fault| CliError::host(fault.message))?;
     io::stdout().write_all(&compiled).map_err(|error| failed("write the code", error))?;
     Ok(Exit::OK)
 }

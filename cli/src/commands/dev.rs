@@ -1,11 +1,13 @@
 //! `quorate dev`: runs a whole cluster in one process, for development.
 
+mod background;
 mod clients;
 mod history;
 mod module_log;
 mod question;
 mod rust_project;
 mod sources;
+mod typescript_project;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -22,26 +24,29 @@ use quorate_raft::network::tls::node_name;
 
 use self::history::History;
 use self::rust_project::RustProject;
+use self::typescript_project::TypeScriptProject;
 use self::watch::Watch;
 use crate::client::identity;
 use crate::error::{CliError, Result};
 use crate::exit_code::Exit;
 use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
 use crate::local_node::errors::{node_error, start_error};
-use crate::local_node::runtime::{compiler, driver, run_nodes};
+use crate::local_node::runtime::{driver, reusing_compiler, run_nodes};
 use crate::module_crate::CrateArgs;
 use crate::module_file::admission::engine;
 use crate::options::GlobalArgs;
 use crate::terminal::output::{log_to_stderr_with, print};
 use crate::terminal::signals::Signals;
+use crate::typescript;
 
 pub(crate) const HELP: &str = "\
 Prints the HTTP address, the client endpoints, and `ready` when the cluster accepts commands.
 Keeps an archive of its recent past, so `quorate backup history` needs no --from.
 
 With --watch, run it in the directory of a module. Each saved file is then built and deployed over
-the data, and the clients that Cargo.toml names are generated again (docs/typed-clients.md). If the
-data does not fit the new code, the command offers to start empty; --yes accepts that in advance.
+the data, and the clients that Cargo.toml or package.json names are generated again
+(docs/typed-clients.md). If the data does not fit the new code, the command offers to start empty;
+--yes accepts that in advance.
 
 Examples:
   quorate dev
@@ -53,7 +58,7 @@ Examples:
 const KEYS: &str = "keys";
 /// Distance from the first client port to the first port for HTTP.
 const HTTP_PORT_OFFSET: u16 = 50;
-/// The quick builds of `--watch` use two to three times the fuel of a build for production.
+/// The quick builds of `--watch` in Rust use two to three times the fuel of a build for production.
 const WATCH_FUEL_FACTOR: u64 = 4;
 
 #[derive(Debug, Args)]
@@ -84,6 +89,18 @@ pub(crate) struct DevArgs {
     /// With --watch: do not download a compiler or crates
     #[arg(long, requires = "watch")]
     pub(crate) offline: bool,
+}
+
+impl DevArgs {
+    fn watched_module(&self) -> Option<CrateArgs> {
+        let package = self.package.clone();
+        self.watch.then(|| CrateArgs { dir: ".".into(), package, offline: self.offline })
+    }
+}
+
+enum WatchedProject {
+    Rust(RustProject),
+    TypeScript(Box<TypeScriptProject>),
 }
 
 pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
@@ -128,13 +145,15 @@ fn make_keys(folder: &Path, nodes: u16) -> Result<()> {
 
 async fn cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
     let mut signals = Signals::new()?;
-    let compiler = compiler().shared();
+    let compiler = reusing_compiler().shared();
     let mut project = None;
-    if args.watch {
-        let module =
-            CrateArgs { dir: ".".into(), package: args.package.clone(), offline: args.offline };
+    if let Some(module) = args.watched_module() {
         let engine = engine()?.with_compiler(compiler.clone());
-        project = Some(RustProject::new(module, engine, options.is_colored())?);
+        project = Some(if typescript::is_project(&module) {
+            WatchedProject::TypeScript(Box::new(TypeScriptProject::new(engine)))
+        } else {
+            WatchedProject::Rust(RustProject::new(module, engine, options.is_colored())?)
+        });
     }
     let mut nodes = Vec::new();
     let kept_data = args.data_dir.as_deref();
@@ -172,7 +191,10 @@ async fn cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
                 print("ready")?;
                 return pending().await;
             };
-            Watch::run(project, &nodes, args, &options).await
+            match project {
+                WatchedProject::Rust(it) => Watch::run(it, &nodes, args, &options).await,
+                WatchedProject::TypeScript(it) => Watch::run(*it, &nodes, args, &options).await,
+            }
         };
         tokio::select! {
             served = serve => served,
@@ -224,7 +246,8 @@ fn config(args: &DevArgs, id: u16, data: &Path) -> Config {
     config.cluster.peers = Peers((1..=nodes).map(peer).collect::<BTreeMap<_, _>>());
     config.security.identity = args.secure.then(|| data.join(KEYS).join(node_name(u64::from(id))));
     config.gateway.accept_version_1 = true;
-    if args.watch {
+    config.users.accepts_test_users = true;
+    if args.watched_module().is_some_and(|module| !typescript::is_project(&module)) {
         config.genesis.fuel_per_command *= WATCH_FUEL_FACTOR;
     }
     if let Some(module) = &args.module {

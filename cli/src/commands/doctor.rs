@@ -16,8 +16,9 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-Checks cargo, the compiler for modules, open files, disk space and ports. With --endpoints, also
-checks the cluster. Changes nothing. Exit code 1 if nodes cannot run here, or if no node leads.
+Checks the tools for modules in Rust and TypeScript, open files, disk space and ports. With
+--endpoints, also checks the cluster. Changes nothing. Exit code 1 if nodes cannot run here, or if
+no node leads.
 
 Examples:
   quorate doctor

@@ -5,6 +5,7 @@ mod check;
 mod deploy;
 pub(crate) mod dry_run;
 mod inspect;
+mod interactive;
 mod list;
 mod logs;
 mod lookup;
@@ -12,6 +13,7 @@ mod rollback;
 mod run;
 mod schema;
 pub(crate) mod show;
+mod test;
 
 use clap::Subcommand;
 
@@ -23,6 +25,7 @@ use self::rollback::ModuleRollbackArgs;
 use self::run::ModuleRunArgs;
 use self::schema::ModuleSchemaArgs;
 use self::show::ModuleShowArgs;
+use self::test::ModuleTestArgs;
 use crate::client::online;
 use crate::error::Result;
 use crate::module_crate::CrateArgs;
@@ -45,6 +48,9 @@ pub(crate) enum ModuleCommand {
     /// Test a module with a script, without a cluster
     #[command(after_help = run::HELP)]
     Run(ModuleRunArgs),
+    /// Build a module in TypeScript, and run its tests
+    #[command(after_help = test::HELP)]
+    Test(ModuleTestArgs),
     /// Upload a module to a running cluster, and activate it
     #[command(after_help = deploy::HELP)]
     Deploy(ModuleDeployArgs),
@@ -69,6 +75,7 @@ pub(crate) fn run(command: &ModuleCommand, options: &GlobalArgs) -> Result {
         ModuleCommand::Inspect(args) => inspect::run(args, options),
         ModuleCommand::Schema(args) => schema::run(args, options),
         ModuleCommand::Run(args) => run::run(args, options),
+        ModuleCommand::Test(args) => test::run(args),
         ModuleCommand::Deploy(args) => online(deploy::run(args, options), options),
         ModuleCommand::List => online(list::run(options), options),
         ModuleCommand::Show(args) => online(show::run(args, options), options),

@@ -1,8 +1,11 @@
-//! `quorate new`: creates a crate for a module, from a template.
+//! `quorate new`: creates a project for a module, from a template.
 //!
-//! The crate contains the sources of the SDK, in `sdk/`, and depends on them by a relative path. So
-//! it builds on every computer, also without `quorate`.
+//! The project contains the sources of the SDK, in `sdk/`, and depends on them by a relative path.
+//! So a crate builds on every computer, also without `quorate`.
 
+mod typescript;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -16,11 +19,12 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-The crate builds, and its tests pass, without any change. The directory sdk/ contains the sources of
-quorate-guest, so the crate also builds elsewhere.
+The project builds, and its tests pass, without any change. Its directory sdk/ contains the sources
+of the library for modules. Not every template exists in both languages.
 
 Examples:
   quorate new counter
+  quorate new bank --language ts
   quorate new ./services/orders --template kv
   quorate new mine --template empty";
 
@@ -37,15 +41,27 @@ const RESERVED_NAMES: &str = "abstract alloc as async await become box break bui
 
 #[derive(Debug, Args)]
 pub(crate) struct NewArgs {
-    /// Directory of the new crate; it must be empty or not exist yet
+    /// Directory of the new project; it must be empty or not exist yet
     dir: PathBuf,
     /// Module to start from
     #[arg(long, default_value = "counter")]
-    #[arg(value_parser = PossibleValuesParser::new(TEMPLATES.iter().map(|it| it.name)))]
+    #[arg(value_parser = PossibleValuesParser::new(all_templates()))]
     template: String,
-    /// Name of the crate and the module; by default the name of the directory
+    /// Language of the module
+    #[arg(long, value_enum, default_value = "rust")]
+    language: Language,
+    /// Name of the project and the module; by default the name of the directory
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Language {
+    // Do not document the variants: clap would then show the long help of every command.
+    #[value(alias = "rs")]
+    Rust,
+    #[value(alias = "typescript")]
+    Ts,
 }
 
 /// Path of a file, with slashes, and its text.
@@ -67,14 +83,13 @@ struct Template {
     files: &'static [File],
 }
 
-// The build script creates the constants `SDK`, `TEMPLATES` and `LOCK`.
+// The build script creates the constants `SDK`, `TEMPLATES`, `LOCK` and `TYPESCRIPT`.
 include!(concat!(env!("OUT_DIR"), "/embedded.rs"));
 
 pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result {
-    let template = TEMPLATES.iter().find(|template| template.name == args.template);
-    let template = template.expect("clap accepts only these names");
+    let crate_template = crate_template(args)?;
     let dir = &args.dir;
-    let name = crate_name(args, template)?;
+    let name = module_name(args, crate_template)?;
     fs::create_dir_all(dir).map_err(|error| file_error("create", dir, &error))?;
     let mut entries = fs::read_dir(dir).map_err(|error| file_error("read", dir, &error))?;
     if entries.next().is_some() {
@@ -82,19 +97,47 @@ pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result {
         return Err(CliError::new(Exit::REFUSED, Slug::DirectoryNotEmpty, text)
             .hint("nothing was written; name another directory"));
     }
-    write_crate(dir, template, &name)?;
-    let output = serde_json::json!({ "path": dir, "name": name, "template": template.name });
-    print_result(&output, |_| next_steps(dir, template, &name), options)
+    let files = match crate_template {
+        Some(template) => crate_files(template, &name),
+        None => typescript::files(&args.template, &name),
+    };
+    for (path, text) in &files {
+        write(dir, path, text)?;
+    }
+    let output = serde_json::json!({ "path": dir, "name": name, "template": args.template });
+    let has_page = files.contains_key("web/package.json");
+    print_result(&output, |_| next_steps(args, &name, has_page), options)
 }
 
-/// Returns the name of the new crate and its module: the option `--name`, or the directory's name.
-fn crate_name(args: &NewArgs, template: &Template) -> Result<String> {
+fn all_templates() -> Vec<&'static str> {
+    let rust: Vec<_> = TEMPLATES.iter().map(|template| template.name).collect();
+    let others = typescript::templates().into_iter().filter(|name| !rust.contains(name));
+    rust.iter().copied().chain(others).collect()
+}
+
+/// Checks that the language has the template. Returns `None` for TypeScript.
+fn crate_template(args: &NewArgs) -> Result<Option<&'static Template>> {
+    let name = args.template.as_str();
+    let (language, names): (_, BTreeSet<_>) = match args.language {
+        Language::Rust => ("Rust", TEMPLATES.iter().map(|template| template.name).collect()),
+        Language::Ts => ("TypeScript", typescript::templates()),
+    };
+    if !names.contains(name) {
+        let names = Vec::from_iter(names).join(", ");
+        return Err(CliError::input(format!("there is no template {name} in {language}"))
+            .hint(format!("choose another --language, or one of these templates: {names}")));
+    }
+    Ok(TEMPLATES.iter().find(|it| it.name == name && args.language == Language::Rust))
+}
+
+/// Returns the name of the project and its module: the option `--name`, or the directory's name.
+fn module_name(args: &NewArgs, crate_template: Option<&Template>) -> Result<String> {
     let name = args.name.clone().or_else(|| directory_name(&args.dir));
     let name = name.ok_or_else(|| {
         CliError::input(format!("{} has no name", args.dir.display()))
-            .hint("add --name with a name for the crate")
+            .hint("add --name with a name for the module")
     })?;
-    check_name(&name, template).map_err(|why| {
+    check_name(&name, crate_template).map_err(|why| {
         CliError::input(format!("{name:?} cannot be the name of a module: {why}"))
             .hint("add --name with another name")
     })?;
@@ -108,10 +151,11 @@ fn directory_name(dir: &Path) -> Option<String> {
     Some(absolute.file_name()?.to_string_lossy().into_owned())
 }
 
-fn check_name(name: &str, template: &Template) -> Result<(), &'static str> {
+fn check_name(name: &str, crate_template: Option<&Template>) -> Result<(), &'static str> {
     let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
     let is_dependency = |name: &str| {
-        template.dependencies.iter().any(|dependency| dependency.replace('_', "-") == name)
+        let mut dependencies = crate_template.iter().flat_map(|template| template.dependencies);
+        dependencies.any(|dependency| dependency.replace('_', "-") == name)
     };
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
         Err("it must have 1 to 64 characters")
@@ -121,6 +165,8 @@ fn check_name(name: &str, template: &Template) -> Result<(), &'static str> {
         Err("it must begin with a letter")
     } else if name.ends_with('-') || name.contains("--") {
         Err("each hyphen must be between letters or digits")
+    } else if crate_template.is_none() {
+        Ok(())
     } else if RESERVED_NAMES.split(' ').any(|reserved| reserved == name) {
         Err("Rust or cargo reserves this name")
     } else if name == "quorate" || name.starts_with("quorate-") {
@@ -132,17 +178,14 @@ fn check_name(name: &str, template: &Template) -> Result<(), &'static str> {
     }
 }
 
-fn write_crate(dir: &Path, template: &Template, name: &str) -> Result<()> {
-    for (path, text) in template.files {
-        write(dir, path, &fill(text, template, name))?;
-    }
-    write(dir, "README.md", &fill(README, template, name))?;
-    write(dir, ".gitignore", GITIGNORE)?;
-    write(dir, "Cargo.lock", LOCK)?;
-    for (path, text) in SDK {
-        write(dir, &format!("sdk/{path}"), text)?;
-    }
-    Ok(())
+/// Returns the text of each file, by its path in the crate.
+fn crate_files(template: &Template, name: &str) -> BTreeMap<String, String> {
+    let filled = template.files.iter().chain([&("README.md", README)]);
+    let filled = filled.map(|(path, text)| ((*path).to_owned(), fill(text, template, name)));
+    let fixed = [(".gitignore", GITIGNORE), ("Cargo.lock", LOCK)];
+    let fixed = fixed.map(|(path, text)| (path.to_owned(), text.to_owned()));
+    let sdk = SDK.iter().map(|(path, text)| (format!("sdk/{path}"), (*text).to_owned()));
+    filled.chain(fixed).chain(sdk).collect()
 }
 
 /// Replaces the placeholders.
@@ -171,22 +214,28 @@ fn file_error(action: &str, path: &Path, error: &std::io::Error) -> CliError {
     CliError::host(format!("cannot {action} {}: {error}", path.display()))
 }
 
-fn next_steps(dir: &Path, template: &Template, name: &str) -> String {
-    let dir = dir.display();
-    let template = template.name;
+fn next_steps(args: &NewArgs, name: &str, has_page: bool) -> String {
+    let (dir, template) = (args.dir.display(), &args.template);
+    let test = match args.language {
+        Language::Rust => "cargo test",
+        Language::Ts => "npm install\n  npm test",
+    };
+    let page = if has_page {
+        "\n  cd web && npm install && npm run dev   # in a second shell"
+    } else {
+        ""
+    };
     format!(
         "created the module {name} in {dir}, from the template {template}\n\
          next steps:\n  \
          cd {dir}\n  \
-         cargo test\n  \
-         quorate dev --watch"
+         {test}\n  \
+         quorate dev --watch{page}"
     )
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]
@@ -227,13 +276,13 @@ mod tests {
     #[test]
     fn names_must_be_valid_for_cargo_and_the_manifest() {
         for good in ["a", "counter", "my-kv2", &"x".repeat(64)] {
-            assert_eq!(check_name(good, &TEMPLATES[0]), Ok(()), "{good}");
+            assert_eq!(check_name(good, TEMPLATES.first()), Ok(()), "{good}");
         }
         for bad in ["", "My", "my_kv", "2kv", "-a", "a-", "a--b", "fn", "core", "build", "über"] {
-            assert!(check_name(bad, &TEMPLATES[0]).is_err(), "{bad}");
+            assert!(check_name(bad, TEMPLATES.first()).is_err(), "{bad}");
         }
         for bad in ["serde", "tokio", "quorate", "quorate-guest", &"x".repeat(65)] {
-            assert!(check_name(bad, &TEMPLATES[0]).is_err(), "{bad}");
+            assert!(check_name(bad, TEMPLATES.first()).is_err(), "{bad}");
         }
     }
 

@@ -35,12 +35,16 @@ pub(crate) fn driver() -> Result<Driver> {
 
 /// Returns the command that a node uses to compile modules: this program.
 pub(crate) fn compiler() -> CompilerProcess {
+    CompilerProcess::new(own_program(), &["compile"])
+}
+
+/// Returns the compiler for development, which compiles QuickJS only once for all modules.
+pub(crate) fn reusing_compiler() -> CompilerProcess {
+    CompilerProcess::new(own_program(), &["compile", "--reuse"])
+}
+
+fn own_program() -> PathBuf {
     // This path works even if another version has replaced the program on disk.
     let own = PathBuf::from("/proc/self/exe");
-    let program = if own.exists() {
-        own
-    } else {
-        std::env::current_exe().unwrap_or_else(|_| "quorate".into())
-    };
-    CompilerProcess::new(program, &["compile"])
+    if own.exists() { own } else { std::env::current_exe().unwrap_or_else(|_| "quorate".into()) }
 }

@@ -3,18 +3,21 @@
 
 use std::fmt::Display;
 use std::path::Path;
+use std::sync::Arc;
 
 use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, ModuleRejection};
 use quorate_core::records::NotActivated;
 use quorate_core::stored_modules::hash_of;
 use quorate_engine::{Config, Engine};
-use quorate_sim::{Checks, Sim, StartError};
+use quorate_sim::{Builder, Checks, Sim, StartError};
 use serde::Serialize;
 
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
+use crate::local_node::runtime::reusing_compiler;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
+use crate::typescript::quickjs_version;
 
 /// A module that a node would activate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,6 +36,19 @@ pub(crate) fn engine() -> Result<Engine> {
     Engine::new(Config::default()).map_err(|fault| CliError::host(fault.message))
 }
 
+/// Returns an engine that compiles QuickJS only once for all modules.
+pub(crate) fn reusing_engine() -> Result<Arc<Engine>> {
+    Ok(Arc::new(engine()?.with_compiler(reusing_compiler())))
+}
+
+/// Returns the settings with which a simulation of `code` starts soonest.
+pub(crate) fn simulator_for(code: &[u8]) -> Result<Builder> {
+    Ok(match quickjs_version(code) {
+        Some(_) => Sim::builder().engine(reusing_engine()?),
+        None => Sim::builder(),
+    })
+}
+
 /// Checks only the rules of admission, which needs no compilation.
 pub(crate) fn check_rules(engine: &Engine, file: &Path, code: &[u8]) -> Result<()> {
     let verdict = engine.check(code, &ModuleLimits::default());
@@ -44,11 +60,11 @@ pub(crate) fn check_rules(engine: &Engine, file: &Path, code: &[u8]) -> Result<(
 /// Checks the module `code`. Error messages contain the name of its file.
 pub(crate) fn admit(file: &Path, code: &[u8]) -> Result<AdmittedModule> {
     let checks = Checks { twice: false, snapshots: false, codec: false };
-    let sim = Sim::builder().checks(checks).code(code).map_err(|error| match error {
+    let sim = simulator_for(code)?.checks(checks).code(code).map_err(|error| match error {
         StartError::NotActivated { why, text, .. } if matches!(*why, NotActivated::Failed(_)) => {
             let text = format!("{}: {text}", file.display());
             CliError::new(Exit::MODULE_REJECTED, Slug::ModuleInitFailed, text).hint(
-                "a cluster runs `Module::init` once, with empty data; to run it in a test, use\n\
+                "a cluster runs the module's `init` once, with empty data; to debug it in Rust, use\n\
                  `Sim::native` of quorate-sim",
             )
         }

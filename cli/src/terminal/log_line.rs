@@ -17,7 +17,10 @@ pub(crate) fn format_line(line: &ModuleLine) -> String {
             format!("panicked at {file}:{number}: {text}{}", format_operation(line))
         }
         LineKind::Trap | LineKind::Unknown(_) => {
-            let functions = line.backtrace.iter().map(|function| format!("\n    {function}"));
+            // Numbers without any name, as in QuickJS, tell an author nothing.
+            let has_names = line.backtrace.iter().any(|it| !it.starts_with("function "));
+            let functions = line.backtrace.iter().filter(|_| has_names);
+            let functions = functions.map(|function| format!("\n    {function}"));
             let functions: String = functions.collect();
             let export = known(&line.export);
             format!("trapped in {export}: {text}{}{functions}", format_operation(line))

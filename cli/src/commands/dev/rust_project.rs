@@ -13,11 +13,10 @@ use cargo_metadata::Message;
 use cargo_metadata::diagnostic::DiagnosticLevel;
 use quorate_core::module::ModuleLimits;
 use quorate_engine::Engine;
-use rustix::process::{Pid, Signal, kill_process_group};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::Child;
 
+use super::background::{ProcessGroup, blocking};
 use super::sources::Sources;
 use super::watch::{Build, Project};
 use crate::error::{CliError, Result};
@@ -146,25 +145,6 @@ impl Project for RustProject {
         let clients = clients.iter().map(|client| directory.join(client)).collect();
         Ok(Build { code: code.into(), clients })
     }
-}
-
-/// A process that leads a group of its own. Dropping it ends the group.
-struct ProcessGroup(Child);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        // There is no id once the process was waited for.
-        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-            let _ = kill_process_group(group, Signal::TERM);
-        }
-    }
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let ended = tokio::task::spawn_blocking(work).await;
-    ended.map_err(|error| CliError::host(format!("the build failed: {error}")))?
 }
 
 fn crate_files(directory: &Path) -> Vec<PathBuf> {

@@ -163,7 +163,7 @@ impl<'a, P: Project> Watch<'a, P> {
                  command of the running module (docs/upgrading.md)",
             ),
             Slug::ModuleStateVersion => error.hint(
-                "to keep the data, add a `#[migrate]` from the running state version (docs/upgrading.md)",
+                "to keep the data, add a migration from the running state version (docs/upgrading.md)",
             ),
             _ => error.hint(
                 "the data does not fit the new code. To keep the data, change the code, or increase the\n\

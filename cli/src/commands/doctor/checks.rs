@@ -12,6 +12,7 @@ use rustix::process::{Resource, getrlimit};
 
 use super::Check;
 use crate::local_node::errors::ENGINE_HINT;
+use crate::typescript::{NODE, NODE_VERSION_MIN};
 
 /// File descriptors for the default number of connections, and for files.
 const OPEN_FILES_WANTED: u64 = 10_128;
@@ -22,15 +23,12 @@ const DISK_BYTES_MIN: u64 = 128 << 20;
 const DISK_BYTES_WANTED: u64 = 2 << 30;
 
 pub(super) fn run_local(data_dir: &Path) -> Vec<Check> {
-    let mut checks = vec![
-        check_engine(),
-        check_open_files(),
-        check_disk(data_dir),
-        check_cargo(),
-        check_wasm_target(),
-        check_linker(),
-        check_cache(),
-    ];
+    let mut checks = vec![check_engine(), check_open_files(), check_disk(data_dir), check_cargo()];
+    // Somebody without Rust needs one warning, and not three.
+    if checks.last().is_some_and(|cargo| cargo.hint.is_none()) {
+        checks.extend([check_wasm_target(), check_linker()]);
+    }
+    checks.extend([check_node(), check_cache()]);
     let listen = Config::default().listen;
     checks.extend([
         check_port("port for clients", listen.client.0),
@@ -100,7 +98,9 @@ fn check_disk(data_dir: &Path) -> Check {
 fn check_cargo() -> Check {
     match process::read(process::cargo(Path::new(".")).arg("--version")) {
         Ok(version) => Check::ok("cargo", version.trim_end()),
-        Err(error) => Check::warn("cargo", format!("{error}; cannot build modules"), error.hint()),
+        Err(error) => {
+            Check::warn("cargo", format!("{error}; cannot build modules in Rust"), error.hint())
+        }
     }
 }
 
@@ -127,10 +127,24 @@ fn check_linker() -> Check {
         Ok(version) => Check::ok("linker", version.lines().next().unwrap_or_default()),
         Err(error) => Check::warn(
             "linker",
-            format!("{error}; cannot build or test modules"),
+            format!("{error}; cannot build or test modules in Rust"),
             "install a C compiler: on Debian, apt-get install gcc",
         ),
     }
+}
+
+fn check_node() -> Check {
+    let name = "node.js";
+    let major = |version: &str| version.strip_prefix('v')?.split('.').next()?.parse::<u32>().ok();
+    let problem = match process::read(Command::new(NODE).arg("--version")) {
+        Ok(version) if major(&version) >= Some(NODE_VERSION_MIN) => {
+            return Check::ok(name, version.trim_end());
+        }
+        Ok(version) => format!("{} is too old", version.trim_end()),
+        Err(error) => error.to_string(),
+    };
+    let hint = format!("install Node.js {NODE_VERSION_MIN} or later");
+    Check::warn(name, format!("{problem}; cannot build modules in TypeScript"), hint)
 }
 
 fn check_cache() -> Check {

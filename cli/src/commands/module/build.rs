@@ -2,25 +2,29 @@
 //!
 //! Only an admitted module is copied to `target/NAME.wasm`.
 //!
-//! The crate is compiled twice. The second build, with the feature `schema` of quorate-guest, can
+//! A crate is compiled twice. The second build, with the feature `schema` of quorate-guest, can
 //! return the schema of the payloads. It becomes a section of the first one, which does not contain
 //! the code for that. If only the second build fails, the module has no schema.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use cargo_metadata::Message;
 
 use crate::error::{CliError, Result, Slug};
 use crate::module_crate::{CrateArgs, ModuleCrate, NO_SCHEMA, Profile};
-use crate::module_file::admission::{admit, check_rules, engine, print_module};
+use crate::module_file::admission::{AdmittedModule, admit, check_rules, engine, print_module};
 use crate::module_file::{read_module, relative, schema, write_atomically};
 use crate::options::GlobalArgs;
+use crate::typescript::{self, BuildScript};
 
 pub(crate) const HELP: &str = "\
-Needs cargo. If rustc cannot compile for wasm32-unknown-unknown, rustup adds that target. If rustup
-fails, Debian's compiler is downloaded to the cache directory. The module is written to
-target/NAME.wasm. If a node would reject the module, the exit code is 6.
+The module is written to target/NAME.wasm. If a node would reject it, the exit code is 6.
+
+A module in Rust needs cargo. If rustc cannot compile for wasm32-unknown-unknown, rustup adds that
+target. If rustup fails, Debian's compiler is downloaded to the cache directory.
+
+A module in TypeScript needs Node.js 20 or later, and the packages of `npm install`.
 
 Examples:
   quorate module build
@@ -28,6 +32,13 @@ Examples:
   quorate module build -o json";
 
 pub(crate) fn run(args: &CrateArgs, options: &GlobalArgs) -> Result {
+    if typescript::is_project(args) {
+        let module = BuildScript::run(&args.dir, false)?.main;
+        let module = module.ok_or_else(|| CliError::host("the build has no module"))?;
+        let file = args.dir.join(&module.target);
+        let admitted = admit_and_write(&file, &module.code)?;
+        return print_module(&relative(&file), &admitted, options);
+    }
     let module = ModuleCrate::open(args)?;
     let compiled = compile(&module, None)?;
     let mut code = read_module(&compiled)?;
@@ -48,6 +59,12 @@ pub(crate) fn run(args: &CrateArgs, options: &GlobalArgs) -> Result {
     let file = module.target().join(format!("{}.wasm", module.package.name));
     write_atomically(&file, &code)?;
     print_module(&relative(&file), &admitted, options)
+}
+
+pub(super) fn admit_and_write(file: &Path, code: &[u8]) -> Result<AdmittedModule> {
+    let admitted = admit(file, code)?;
+    write_atomically(file, code)?;
+    Ok(admitted)
 }
 
 /// Runs cargo, which prints its messages to standard error. Returns the compiled file.

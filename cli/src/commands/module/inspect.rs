@@ -15,7 +15,9 @@ use crate::error::{CliError, Result};
 use crate::module_file::admission::rejected;
 use crate::module_file::read_module;
 use crate::options::GlobalArgs;
+use crate::terminal::escape::one_line;
 use crate::terminal::output::print_result;
+use crate::typescript::quickjs_version;
 
 pub(crate) const HELP: &str = "\
 Examples:
@@ -92,11 +94,11 @@ pub(crate) fn run(args: &ModuleInspectArgs, options: &GlobalArgs) -> Result {
         imports: items(inspection.imports),
         manifest: inspection.manifest.and_then(|json| serde_json::from_slice(&json).ok()),
     };
-    print_result(&output, |output| output.text(manifest.as_ref()), options)
+    print_result(&output, |output| output.text(manifest.as_ref(), quickjs_version(&code)), options)
 }
 
 impl InspectionOutput {
-    fn text(&self, manifest: Option<&Manifest>) -> String {
+    fn text(&self, manifest: Option<&Manifest>, quickjs: Option<String>) -> String {
         let mut text = format!("{}\n", self.path);
         let mut line = |label: &str, value: String| {
             // Writing to a string cannot fail.
@@ -118,6 +120,9 @@ impl InspectionOutput {
             line("migrates from", format_versions(&manifest.migrates_from));
             line("migrates down to", format_versions(&manifest.migrates_down_to));
             line("codec", manifest.codec.clone());
+        }
+        if let Some(version) = quickjs {
+            line("javascript", format!("QuickJS-ng {}", one_line(&version)));
         }
         let max = match self.memory_bytes_max {
             Some(bytes) => format!("at most {bytes}"),

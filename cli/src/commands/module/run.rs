@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_sim::script::{self, StepReport};
-use quorate_sim::{Sim, SimMachine, Untyped};
+use quorate_sim::{Builder, Sim, SimMachine, Untyped};
 use serde::Serialize;
 
+use super::interactive;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
-use crate::module_file::admission::start_error;
+use crate::module_file::admission::{simulator_for, start_error};
 use crate::module_file::read_module;
 use crate::options::{Format, GlobalArgs};
 use crate::terminal::input::read_text;
@@ -32,8 +33,11 @@ pub(crate) struct ModuleRunArgs {
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Script with one JSON object per line; - reads standard input
-    #[arg(long, value_name = "FILE")]
-    script: PathBuf,
+    #[arg(long, value_name = "FILE", required_unless_present = "interactive")]
+    script: Option<PathBuf>,
+    /// Serve the simulator of the TypeScript library, on standard input and output
+    #[arg(long, hide = true, conflicts_with_all = ["script", "snapshot"])]
+    interactive: bool,
     /// Start with the data of this file from `quorate snapshot save`, and upgrade it to the module
     #[arg(long, value_name = "FILE")]
     snapshot: Option<PathBuf>,
@@ -59,15 +63,17 @@ struct ScriptOutput {
 
 pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
     log_to_stderr(options);
-    let script = read_text(&args.script, SCRIPT_BYTES_MAX)?;
+    let Some(script_file) = &args.script else { return interactive::run(&args.file) };
+    let script = read_text(script_file, SCRIPT_BYTES_MAX)?;
     let code = read_module(&args.file)?;
+    let builder = simulator_for(&code)?;
     let mut machine = match &args.snapshot {
-        None => Sim::code(&code).map(Sim::into_machine),
-        Some(snapshot) => upgraded_snapshot(snapshot, &code),
+        None => builder.code(&code).map(Sim::into_machine),
+        Some(snapshot) => upgraded_snapshot(builder, snapshot, &code),
     }
     .map_err(|error| start_error(&args.file, error))?;
     // For standard input (`-`), the parent is the current directory.
-    let directory = args.script.parent().unwrap_or_else(|| Path::new(""));
+    let directory = script_file.parent().unwrap_or_else(|| Path::new(""));
     let mut printed = Ok(());
     let report = script::run(&mut machine, &script, directory, &mut |step| {
         if printed.is_ok() {
@@ -90,8 +96,12 @@ pub(crate) fn run(args: &ModuleRunArgs, options: &GlobalArgs) -> Result {
     print_result(&output, text, options)
 }
 
-fn upgraded_snapshot(snapshot: &Path, code: &[u8]) -> Result<SimMachine, quorate_sim::StartError> {
-    let mut machine = Sim::from_snapshot::<Untyped>(snapshot)?.into_machine();
+fn upgraded_snapshot(
+    builder: Builder,
+    snapshot: &Path,
+    code: &[u8],
+) -> Result<SimMachine, quorate_sim::StartError> {
+    let mut machine = builder.from_snapshot::<Untyped>(snapshot)?.into_machine();
     machine.upgrade(code, &[])?;
     Ok(machine)
 }

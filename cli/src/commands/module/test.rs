@@ -1,0 +1,69 @@
+//! `quorate module test`: builds a module in TypeScript, and runs its tests.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use clap::Args;
+
+use super::build::admit_and_write;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::module_crate::CrateArgs;
+use crate::module_file::admission::{check_rules, engine};
+use crate::module_file::write_atomically;
+use crate::typescript::{self, BuildScript, NODE, node_error};
+
+pub(crate) const HELP: &str = "\
+`npm test` runs this command. It builds the module, and runs tests/*.test.ts with `node --test`.
+Each file tests/modules/NAME.ts becomes the module target/tests/NAME.wasm, for tests of upgrades.
+For a module in Rust, use `cargo test`.
+
+Examples:
+  quorate module test
+  quorate module test ./bank -- --test-name-pattern=transfer";
+
+#[derive(Debug, Args)]
+pub(crate) struct ModuleTestArgs {
+    /// Directory of the project
+    #[arg(default_value = ".", value_name = "DIR")]
+    dir: PathBuf,
+    /// Options for `node --test`
+    #[arg(last = true, value_name = "OPTION")]
+    node_options: Vec<String>,
+}
+
+pub(crate) fn run(args: &ModuleTestArgs) -> Result {
+    let dir = &args.dir;
+    if !typescript::is_project(&CrateArgs { dir: dir.clone(), package: None, offline: false }) {
+        let text = format!("there is no project in TypeScript in {}", dir.display());
+        return Err(CliError::new(Exit::USAGE, Slug::NoModuleCrate, text)
+            .hint("use the directory with package.json; test a module in Rust with `cargo test`"));
+    }
+    let project = BuildScript::run(dir, true)?;
+    if let Some(main) = &project.main {
+        admit_and_write(&dir.join(&main.target), &main.code)?;
+    }
+    let engine = engine()?;
+    // A test may expect that such a module fails to start.
+    for module in &project.others {
+        check_rules(&engine, &module.target, &module.code)?;
+        write_atomically(&dir.join(&module.target), &module.code)?;
+    }
+
+    let failed = |error| CliError::host(format!("cannot find a path: {error}"));
+    let module = project.main.iter().chain(&project.others).next();
+    let module = dir.join(&module.ok_or_else(|| CliError::host("the build has no module"))?.target);
+    let status = Command::new(NODE)
+        .args(["--enable-source-maps", "--test"])
+        .args(&args.node_options)
+        .args(&project.tests)
+        .env("QUORATE_BINARY", std::env::current_exe().map_err(failed)?)
+        .env("QUORATE_MODULE", std::path::absolute(module).map_err(failed)?)
+        .current_dir(dir)
+        .status();
+    if status.map_err(|error| node_error(&error))?.success() {
+        return Ok(Exit::OK);
+    }
+    Err(CliError::new(Exit::REFUSED, Slug::ScriptFailed, "the tests have failed")
+        .hint("see their messages above"))
+}

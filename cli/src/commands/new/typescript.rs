@@ -1,0 +1,58 @@
+//! The files of a new project in TypeScript. The templates are the directories of `guest-js/templates/`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{TEMPLATES, TYPESCRIPT};
+
+/// The directory with the files that all templates share.
+const COMMON: &str = "common";
+
+pub(super) fn templates() -> BTreeSet<&'static str> {
+    let paths = TYPESCRIPT.iter().filter_map(|(path, _)| path.strip_prefix("templates/"));
+    let directories = paths.filter_map(|path| Some(path.split_once('/')?.0));
+    directories.filter(|directory| *directory != COMMON).collect()
+}
+
+/// Returns the text of each file, by its path in the project.
+pub(super) fn files(template: &str, name: &str) -> BTreeMap<String, String> {
+    let mut files = BTreeMap::new();
+    for (path, text) in TYPESCRIPT {
+        if path.starts_with("sdk/") {
+            files.insert((*path).to_owned(), (*text).to_owned());
+        }
+    }
+    // A web page does not depend on the language of its module.
+    for in_rust in TEMPLATES.iter().filter(|it| it.name == template) {
+        for (path, text) in in_rust.files.iter().filter(|(path, _)| path.starts_with("web/")) {
+            files.insert((*path).to_owned(), text.replace("@name@", name));
+        }
+    }
+    // A file of the template replaces the common one.
+    for directory in [COMMON, template].map(|directory| format!("templates/{directory}/")) {
+        for (path, text) in TYPESCRIPT {
+            if let Some(path) = path.strip_prefix(&directory) {
+                let path = if path == "gitignore" { ".gitignore" } else { path };
+                files.insert(path.to_owned(), text.replace("@name@", name));
+            }
+        }
+    }
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn templates_have_a_package_code_and_tests() {
+        assert!(templates().contains("counter"));
+        for template in templates() {
+            let files = files(template, "my-own");
+            for path in [".gitignore", "tsconfig.json", "src/module.ts", "sdk/host.d.ts"] {
+                assert!(files.contains_key(path), "{template} has no {path}");
+            }
+            assert!(files.keys().any(|path| path.ends_with(".test.ts")), "{template}");
+            assert!(files["package.json"].contains("\"my-own\""), "{template}");
+        }
+    }
+}

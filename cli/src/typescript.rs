@@ -1,0 +1,159 @@
+//! Builds a project in TypeScript. Node.js does the work, with `guest-js/runtime/build.mjs`.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+
+use serde::Deserialize;
+use tempfile::TempDir;
+
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::module_crate::CrateArgs;
+use crate::module_file::{read_module, schema};
+
+pub(crate) const NODE: &str = "node";
+pub(crate) const NODE_VERSION_MIN: u32 = 20;
+
+/// The files that Node.js needs. The first one is the program.
+const SCRIPT_FILES: [(&str, &[u8]); 3] = [
+    ("build.mjs", include_bytes!("../../guest-js/runtime/build.mjs")),
+    ("snapshot.mjs", include_bytes!("../../guest-js/runtime/snapshot.mjs")),
+    ("runtime.wasm", include_bytes!("../../guest-js/runtime/runtime.wasm")),
+];
+
+/// Returns true for a project in TypeScript. A crate may have a `package.json` for its clients.
+pub(crate) fn is_project(args: &CrateArgs) -> bool {
+    let has = |file| args.dir.join(file).is_file();
+    has("package.json") && !has("Cargo.toml") && args.package.is_none()
+}
+
+/// Returns the version of QuickJS, if the module contains it.
+pub(crate) fn quickjs_version(code: &[u8]) -> Option<String> {
+    let manifest = quorate_engine::inspect(code).ok()?.manifest?;
+    let manifest: serde_json::Value = serde_json::from_slice(&manifest).ok()?;
+    Some(manifest.get("quickjs")?.as_str()?.to_owned())
+}
+
+/// The result of a build. Its paths are relative to the project.
+#[derive(Debug, Deserialize)]
+pub(crate) struct BuiltProject {
+    /// Only a build with tests can lack it.
+    pub(crate) main: Option<BuiltModule>,
+    /// Files of the generated clients.
+    #[serde(default)]
+    pub(crate) clients: Vec<PathBuf>,
+    /// Modules that only the tests use.
+    #[serde(default)]
+    pub(crate) others: Vec<BuiltModule>,
+    /// The tests, in JavaScript.
+    #[serde(default)]
+    pub(crate) tests: Vec<PathBuf>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct BuiltModule {
+    /// The module with its schema. It is not admitted yet.
+    #[serde(skip)]
+    pub(crate) code: Vec<u8>,
+    /// The file that the module belongs in.
+    pub(crate) target: PathBuf,
+    /// The files that the build has read, without packages.
+    pub(crate) sources: Vec<PathBuf>,
+    /// Temporary file with the module, without its schema.
+    file: PathBuf,
+    schema: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum ScriptResult {
+    Built(BuiltProject),
+    Failed { slug: String, message: String, hint: String },
+}
+
+/// One run of the build script, with its temporary files.
+#[derive(Debug)]
+pub(crate) struct BuildScript {
+    directory: TempDir,
+}
+
+impl BuildScript {
+    pub(crate) fn new() -> Result<Self> {
+        let failed = |error| CliError::host(format!("cannot write temporary files: {error}"));
+        let directory = tempfile::Builder::new().prefix("quorate-build-").tempdir();
+        let directory = directory.map_err(failed)?;
+        for (name, bytes) in SCRIPT_FILES {
+            fs::write(directory.path().join(name), bytes).map_err(failed)?;
+        }
+        Ok(Self { directory })
+    }
+
+    /// Builds the module, and perhaps its tests. Blocks.
+    pub(crate) fn run(project: &Path, with_tests: bool) -> Result<BuiltProject> {
+        let script = Self::new()?;
+        let status = script.command(project).args(with_tests.then_some("--tests")).status();
+        script.result(status)
+    }
+
+    /// Returns the command that builds the module. It prints only to standard error.
+    pub(crate) fn command(&self, project: &Path) -> Command {
+        let directory = self.directory.path();
+        let mut node = Command::new(NODE);
+        node.arg(directory.join(SCRIPT_FILES[0].0)).arg(directory);
+        node.current_dir(project).stdin(Stdio::null()).stdout(io::stderr());
+        node
+    }
+
+    /// Reads the result, after the command has ended.
+    pub(crate) fn result(self, status: io::Result<ExitStatus>) -> Result<BuiltProject> {
+        let status = status.map_err(|error| node_error(&error))?;
+        let json = fs::read(self.directory.path().join("result.json")).unwrap_or_default();
+        match serde_json::from_slice(&json) {
+            Ok(ScriptResult::Built(mut project)) => {
+                for module in project.main.iter_mut().chain(&mut project.others) {
+                    let code = read_module(&module.file)?;
+                    module.code = schema::append(&module.target, &code, module.schema.as_bytes())?;
+                }
+                Ok(project)
+            }
+            Ok(ScriptResult::Failed { slug, message, hint }) => {
+                let slug = Slug::of(&slug).unwrap_or(Slug::BuildFailed);
+                let exit = if slug == Slug::NoModuleCrate { Exit::USAGE } else { Exit::REFUSED };
+                Err(CliError::new(exit, slug, message).hint(hint))
+            }
+            Err(_) => {
+                let text = format!("Node.js did not finish the build ({status})");
+                Err(CliError::new(Exit::REFUSED, Slug::BuildFailed, text).hint(format!(
+                    "see its messages above; the build needs Node.js {NODE_VERSION_MIN} or later"
+                )))
+            }
+        }
+    }
+}
+
+/// Converts the error of starting Node.js.
+pub(crate) fn node_error(error: &io::Error) -> CliError {
+    if error.kind() != ErrorKind::NotFound {
+        return CliError::host(format!("cannot run {NODE}: {error}"));
+    }
+    let text = "a module in TypeScript needs Node.js, but `node` is not on the PATH";
+    CliError::new(Exit::REFUSED, Slug::ToolchainMissing, text)
+        .hint(format!("install Node.js {NODE_VERSION_MIN} or later, and run `npm install`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Admission allows 65,536 locals times blocks in a function, and the interpreter is one function.
+    #[test]
+    fn runtime_keeps_its_distance_from_the_limits_of_admission() {
+        let runtime = quorate_engine::inspect(SCRIPT_FILES[2].1).expect("it is valid");
+        assert!(runtime.function_joins < 60_000, "{}", runtime.function_joins);
+        // snapshot.mjs saves the memory behind this stack.
+        assert_eq!(runtime.shadow_stack_bytes, Some(256 << 10));
+        assert!(runtime.imports.iter().all(|import| import.name.starts_with("quorate.")));
+    }
+}
