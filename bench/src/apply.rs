@@ -1,6 +1,7 @@
 //! Commands that one core can apply per second, without a network and a log.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -46,6 +47,9 @@ pub(crate) struct Arguments {
     /// Storage of the data
     #[arg(long, value_enum, value_delimiter = ',', default_value = "map,store")]
     state: Vec<StateKind>,
+    /// Another module with the commands of --work, such as the counter in TypeScript
+    #[arg(long, value_name = "FILE", requires = "work")]
+    module: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -63,9 +67,10 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<()> {
         "{:<12}{:<7}{:>6}{:>10}{:>11}{:>9}   us per command: decode, core, instance, guest, host calls, state, hash; waits for flushes",
         "work", "state", "batch", "keys", "ops/s", "us/op"
     );
+    let module = arguments.module.as_ref().map(std::fs::read).transpose()?;
     for kind in &arguments.state {
         for work in &arguments.work {
-            let mut bench = Bench::new(*work, *kind, arguments.keys)?;
+            let mut bench = Bench::new(*work, *kind, arguments.keys, module.as_deref())?;
             bench.fill().await?;
             for batch in &arguments.batch {
                 bench.measure(*batch, arguments.seconds).await?;
@@ -88,7 +93,7 @@ struct Bench {
 }
 
 impl Bench {
-    fn new(work: Work, kind: StateKind, keys: u64) -> Result<Self> {
+    fn new(work: Work, kind: StateKind, keys: u64, module: Option<&[u8]>) -> Result<Self> {
         let mut bench = Self {
             work,
             kind,
@@ -98,18 +103,18 @@ impl Bench {
             random: fastrand::Rng::with_seed(1),
             jobs: 0,
         };
-        bench.start()?;
+        bench.start(module)?;
         Ok(bench)
     }
 
     /// Activates the module, and creates the sessions.
-    fn start(&mut self) -> Result<()> {
-        let module: &[u8] = match self.work {
+    fn start(&mut self, module: Option<&[u8]>) -> Result<()> {
+        let built_in: &[u8] = match self.work {
             Work::Counter => include_bytes!("../../modules/prebuilt/counter.wasm"),
             Work::KvSet | Work::KvGet => include_bytes!("../../modules/prebuilt/kv.wasm"),
             Work::Queue => include_bytes!("../../modules/prebuilt/work-queue.wasm"),
         };
-        self.machine.start(module)?;
+        self.machine.start(module.unwrap_or(built_in))?;
         let sessions = (0..=WORKER).map(|session| {
             Operation::CreateSession(NewSession {
                 session: id(session),
