@@ -6,4 +6,5 @@ mod conversions;
 mod data_check;
 mod handled_errors;
 mod tables;
+mod typescript;
 mod workers;

@@ -1,0 +1,506 @@
+/* Converts values whose type the library describes by a shape (host.d.ts). The interpreter needs ten times as
+ * long for the same checks.
+ *
+ * These functions only take the usual cases. They give up on all others, and on every mistake, and the library
+ * then decides. So a result of JS_EXCEPTION or false needs no exception here.
+ */
+
+typedef enum {
+    SHAPE_OTHER, SHAPE_STRING, SHAPE_BOOLEAN, SHAPE_NULL, SHAPE_INTEGER, SHAPE_BIGINT, SHAPE_FLOAT, SHAPE_TIMESTAMP,
+    SHAPE_UUID, SHAPE_ENUM, SHAPE_MAYBE, SHAPE_DEFAULT, SHAPE_ARRAY, SHAPE_TUPLE, SHAPE_OBJECT, SHAPE_UNION,
+} ShapeKind;
+
+#define FIELDS_MAX 32
+#define UUID_BYTES 16
+#define UUID_CHARACTERS 36
+/* Below this, a number of milliseconds can tell all microseconds apart. */
+#define EXACT_MICROS_MAX ((1ll << 43) * 1000)
+
+typedef struct {
+    ShapeKind kind;
+    /* The items behind the kind. */
+    uint32_t count;
+    const JSValue *parts;
+} Shape;
+
+static JSObject *as_dense_array(JSValueConst value) {
+    JSObject *array = JS_IsObject(value) ? JS_VALUE_GET_OBJ(value) : NULL;
+    if (!array || array->class_id != JS_CLASS_ARRAY || !array->fast_array) return NULL;
+    JSValue length = array->prop[0].u.value;
+    return JS_VALUE_GET_TAG(length) == JS_TAG_INT && JS_VALUE_GET_INT(length) == array->u.array.count ? array : NULL;
+}
+
+static Shape shape_of(JSValueConst value) {
+    JSObject *array = as_dense_array(value);
+    if (!array || !array->u.array.count) return (Shape){SHAPE_OTHER};
+    const JSValue *items = array->u.array.u.values;
+    return (Shape){JS_VALUE_GET_INT(items[0]), array->u.array.count - 1, items + 1};
+}
+
+static JSString *as_narrow_string(JSValueConst value) {
+    JSString *string = JS_VALUE_GET_TAG(value) == JS_TAG_STRING ? JS_VALUE_GET_STRING(value) : NULL;
+    return string && !string->is_wide_char ? string : NULL;
+}
+
+/* Returns NaN for any other value. */
+static double as_number(JSValueConst value) {
+    if (JS_VALUE_GET_TAG(value) == JS_TAG_INT) return JS_VALUE_GET_INT(value);
+    return JS_IsNumber(value) ? JS_VALUE_GET_FLOAT64(value) : NAN;
+}
+
+static bool is_hyphen_of_uuid(uint32_t at) { return at == 8 || at == 13 || at == 18 || at == 23; }
+
+static bool is_uuid(JSValueConst value) {
+    JSString *text = as_narrow_string(value);
+    if (!text || text->len != UUID_CHARACTERS) return false;
+    for (uint32_t i = 0; i < UUID_CHARACTERS; i++) {
+        uint8_t next = str8(text)[i];
+        if (is_hyphen_of_uuid(i) ? next != '-' : !is_digit(next) && (next < 'a' || next > 'f')) return false;
+    }
+    return true;
+}
+
+static bool is_text_of(JSContext *ctx, Shape shape, JSValueConst value) {
+    if (shape.kind == SHAPE_UUID) return is_uuid(value);
+    for (uint32_t i = 0; i < shape.count; i++) {
+        if (JS_IsStrictEqual(ctx, shape.parts[i], value)) return true;
+    }
+    return shape.kind == SHAPE_STRING && JS_IsString(value);
+}
+
+static bool is_signed_shape(Shape shape) { return shape.count && JS_VALUE_GET_BOOL(shape.parts[0]); }
+
+static uint32_t width_of(Shape shape) { return shape.kind == SHAPE_INTEGER ? JS_VALUE_GET_INT(shape.parts[1]) : 8; }
+
+static bool is_within(Shape shape, double number) {
+    return as_number(shape.parts[2]) <= number && number <= as_number(shape.parts[3]);
+}
+
+/* Returns the stored integer for an integer, bigint or timestamp. */
+static bool to_bits(JSContext *ctx, Shape shape, JSValueConst value, uint64_t *bits) {
+    if (shape.kind == SHAPE_BIGINT) {
+        if (JS_VALUE_GET_TAG(value) != JS_TAG_SHORT_BIG_INT)
+            return JS_IsBigInt(value) && !to_integer(ctx, value, 8, is_signed_shape(shape), bits);
+        *bits = (int64_t)JS_VALUE_GET_SHORT_BIG_INT(value);
+        return is_signed_shape(shape) || (int64_t)*bits >= 0;
+    }
+    double number = as_number(value), whole = floor(number);
+    if (shape.kind == SHAPE_INTEGER) {
+        if (number != whole || !is_within(shape, number)) return false;
+        *bits = (int64_t)number;
+        return true;
+    }
+    if (!(0 <= number && number < (double)(EXACT_MICROS_MAX / 1000))) return false;
+    double rest = (number - whole) * 1000;
+    *bits = (int64_t)whole * 1000 + (int64_t)rest + (rest - floor(rest) >= 0.5);
+    return true;
+}
+
+static JSValue from_integer(JSContext *ctx, Shape shape, int64_t integer) {
+    if (integer < 0 && !is_signed_shape(shape)) return JS_EXCEPTION;
+    if (shape.kind == SHAPE_BIGINT) return JS_NewBigInt64(ctx, integer);
+    if (shape.kind == SHAPE_INTEGER) return is_within(shape, (double)integer) ? js_int64(integer) : JS_EXCEPTION;
+    return integer < EXACT_MICROS_MAX ? js_number((double)integer / 1000) : JS_EXCEPTION;
+}
+
+static JSValue checked_text(JSContext *ctx, Shape shape, JSValue text) {
+    if (JS_IsException(text) || is_text_of(ctx, shape, text)) return text;
+    JS_FreeValue(ctx, text);
+    return JS_EXCEPTION;
+}
+
+/* Appends `item` to an array. Frees both if that fails. */
+static bool append(JSContext *ctx, JSValue array, JSValue item) {
+    if (!JS_IsException(item) && add_fast_array_element(ctx, JS_VALUE_GET_OBJ(array), item, 0) >= 0) return true;
+    JS_FreeValue(ctx, array);
+    return false;
+}
+
+/* Writing JSON. */
+
+static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value);
+
+static bool put_object_as(JSContext *ctx, Shape shape, JSValueConst value) {
+    JSObject *object = JS_IsObject(value) ? JS_VALUE_GET_OBJ(value) : NULL;
+    if (!object || object->class_id != JS_CLASS_OBJECT) return false;
+    if (object->shape->proto != JS_VALUE_GET_OBJ(ctx->class_proto[JS_CLASS_OBJECT])) return false;
+    JSObject *names = JS_VALUE_GET_OBJ(shape.parts[0]);
+    int found = 0;
+    dbuf_putc(&encoded, '{');
+    for (uint32_t i = 0; i + 1 < shape.count; i++) {
+        JSString *name = as_narrow_string(names->prop[i].u.value);
+        JSProperty *property;
+        JSShapeProperty *own = find_own_property(&property, object, get_shape_prop(names->shape)[i].atom);
+        if (!name || (own && own->flags & JS_PROP_TMASK)) return false;
+        found += own != NULL;
+        if (i) dbuf_putc(&encoded, ',');
+        dbuf_putc(&encoded, '"');
+        dbuf_put(&encoded, str8(name), name->len);
+        dbuf_putc(&encoded, '"');
+        dbuf_putc(&encoded, ':');
+        if (!put_as(ctx, shape.parts[i + 1], own ? property->u.value : JS_UNDEFINED)) return false;
+    }
+    dbuf_putc(&encoded, '}');
+    return found == object->shape->prop_count;
+}
+
+static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
+    Shape shape = shape_of(description);
+    switch (shape.kind) {
+    case SHAPE_STRING:
+    case SHAPE_UUID:
+    case SHAPE_ENUM:
+        return is_text_of(ctx, shape, value) && !put_quoted(ctx, value);
+    case SHAPE_BOOLEAN:
+        return JS_IsBool(value) && !put_json(ctx, value, 0);
+    case SHAPE_NULL:
+        return JS_IsNull(value) && !put_json(ctx, value, 0);
+    case SHAPE_INTEGER:
+    case SHAPE_BIGINT:
+    case SHAPE_TIMESTAMP: {
+        uint64_t bits;
+        char digits[24];
+        if (!to_bits(ctx, shape, value, &bits)) return false;
+        dbuf_put(&encoded, digits, is_signed_shape(shape) ? i64toa(digits, bits) : u64toa(digits, bits));
+        return true;
+    }
+    case SHAPE_FLOAT: {
+        double number = as_number(value), size = fabs(number);
+        bool needs_no_exponent = number == 0 ? !signbit(number) : 1e-5 <= size && size < 1e15;
+        if (!needs_no_exponent || put_number(ctx, number)) return false;
+        if (number == trunc(number)) dbuf_put(&encoded, ".0", 2);
+        return true;
+    }
+    case SHAPE_MAYBE:
+        return JS_IsUndefined(value) || JS_IsNull(value) ? !put_json(ctx, value, 0) : put_as(ctx, shape.parts[0], value);
+    case SHAPE_DEFAULT:
+        return !JS_IsUndefined(value) && put_as(ctx, shape.parts[0], value);
+    case SHAPE_ARRAY:
+    case SHAPE_TUPLE: {
+        JSObject *array = as_dense_array(value);
+        bool is_tuple = shape.kind == SHAPE_TUPLE;
+        if (!array || (is_tuple && array->u.array.count != shape.count)) return false;
+        dbuf_putc(&encoded, '[');
+        for (uint32_t i = 0; i < array->u.array.count; i++) {
+            if (i) dbuf_putc(&encoded, ',');
+            if (!put_as(ctx, shape.parts[is_tuple ? i : 0], array->u.array.u.values[i])) return false;
+        }
+        dbuf_putc(&encoded, ']');
+        return true;
+    }
+    case SHAPE_OBJECT:
+        return put_object_as(ctx, shape, value);
+    case SHAPE_UNION:
+        for (size_t i = 0, size = encoded.size; i < shape.count; i++, encoded.size = size) {
+            if (put_as(ctx, shape.parts[i], value)) return true;
+        }
+        return false;
+    default:
+        return false;
+    }
+}
+
+/* Reading JSON. */
+
+static JSValue read_as(JsonReader *reader, JSValueConst description);
+
+/* Returns the index of the field whose name follows, or -1. It is most often the `likely` one. */
+static int take_field(JsonReader *reader, JSObject *names, uint32_t count, uint32_t likely) {
+    if (!take_token(reader, '"')) return -1;
+    const uint8_t *begin = reader->at;
+    skip_plain(reader);
+    size_t length = reader->at - begin;
+    if (!take(reader, '"') || !take_token(reader, ':')) return -1;
+    for (uint32_t tried = 0; tried < count; tried++) {
+        uint32_t i = (likely + tried) % count;
+        JSString *name = as_narrow_string(names->prop[i].u.value);
+        if (name && name->len == length && !memcmp(str8(name), begin, length)) return i;
+    }
+    return -1;
+}
+
+static bool read_fields_as(JsonReader *reader, Shape shape, JSValue *values) {
+    uint32_t count = shape.count - 1;
+    if (!take_token(reader, '{')) return false;
+    if (!take_token(reader, '}')) {
+        int i = -1;
+        do {
+            i = take_field(reader, JS_VALUE_GET_OBJ(shape.parts[0]), count, i + 1);
+            if (i < 0 || !JS_IsUninitialized(values[i])) return false;
+            values[i] = read_as(reader, shape.parts[i + 1]);
+            if (JS_IsException(values[i])) return false;
+        } while (take_token(reader, ','));
+        if (!take(reader, '}')) return false;
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        if (!JS_IsUninitialized(values[i])) continue;
+        Shape field = shape_of(shape.parts[i + 1]);
+        if ((field.kind != SHAPE_MAYBE && field.kind != SHAPE_DEFAULT) || JS_IsObject(field.parts[1])) return false;
+        values[i] = js_dup(field.parts[1]);
+    }
+    return true;
+}
+
+static no_inline JSValue read_object_as(JsonReader *reader, Shape shape) {
+    JSContext *ctx = reader->ctx;
+    JSValue values[FIELDS_MAX];
+    uint32_t count = shape.count - 1;
+    if (count > FIELDS_MAX) return JS_EXCEPTION;
+    for (uint32_t i = 0; i < count; i++) values[i] = JS_UNINITIALIZED;
+    JSValue object = JS_EXCEPTION;
+    if (read_fields_as(reader, shape, values)) {
+        JSShape *layout = JS_VALUE_GET_OBJ(shape.parts[0])->shape;
+        /* QuickJS shares only hashed layouts. An optional field without a value gets no property. */
+        bool is_shared = layout->is_hashed;
+        for (uint32_t i = 0; i < count; i++) is_shared &= !JS_IsUndefined(values[i]);
+        object = is_shared ? JS_NewObjectFromShape(ctx, js_dup_shape(layout), JS_CLASS_OBJECT, NULL) : JS_NewObject(ctx);
+        if (is_shared && !JS_IsException(object)) {
+            for (uint32_t i = 0; i < count; i++) JS_VALUE_GET_OBJ(object)->prop[i].u.value = values[i];
+            return object;
+        }
+        for (uint32_t i = 0; i < count && !JS_IsException(object); i++) {
+            if (JS_IsUndefined(values[i])) continue;
+            JSAtom name = get_shape_prop(layout)[i].atom;
+            if (JS_DefinePropertyValue(ctx, object, name, js_dup(values[i]), JS_PROP_C_W_E) >= 0) continue;
+            JS_FreeValue(ctx, object);
+            object = JS_EXCEPTION;
+        }
+    }
+    for (uint32_t i = 0; i < count; i++) JS_FreeValue(ctx, values[i]);
+    return object;
+}
+
+static JSValue read_array_as(JsonReader *reader, Shape shape) {
+    JSValue array = take_token(reader, '[') ? JS_NewArray(reader->ctx) : JS_EXCEPTION;
+    if (JS_IsException(array)) return array;
+    bool is_tuple = shape.kind == SHAPE_TUPLE;
+    if (!is_tuple && take_token(reader, ']')) return array;
+    uint32_t count = 0;
+    do {
+        if (!append(reader->ctx, array, read_as(reader, shape.parts[is_tuple ? count : 0]))) return JS_EXCEPTION;
+        count++;
+    } while (!(is_tuple && count == shape.count) && take_token(reader, ','));
+    if (take_token(reader, ']') && (!is_tuple || count == shape.count)) return array;
+    JS_FreeValue(reader->ctx, array);
+    return JS_EXCEPTION;
+}
+
+static JSValue read_as(JsonReader *reader, JSValueConst description) {
+    Shape shape = shape_of(description);
+    skip_blanks(reader);
+    const uint8_t *begin = reader->at;
+    switch (shape.kind) {
+    case SHAPE_STRING:
+    case SHAPE_UUID:
+    case SHAPE_ENUM:
+        return take(reader, '"') ? checked_text(reader->ctx, shape, read_string(reader)) : JS_EXCEPTION;
+    case SHAPE_BOOLEAN:
+        return take_word(reader, "true", 4) ? JS_TRUE : take_word(reader, "false", 5) ? JS_FALSE : JS_EXCEPTION;
+    case SHAPE_NULL:
+        return take_word(reader, "null", 4) ? JS_NULL : JS_EXCEPTION;
+    case SHAPE_INTEGER:
+    case SHAPE_BIGINT:
+    case SHAPE_TIMESTAMP: {
+        bool is_negative = take(reader, '-');
+        const uint8_t *digits = reader->at;
+        if ((!take(reader, '0') && !take_digits(reader)) || reader->at - digits > 18) return JS_EXCEPTION;
+        if (peek(reader) == '.' || (peek(reader) | 0x20) == 'e') return JS_EXCEPTION;
+        int64_t integer = 0;
+        while (digits < reader->at) integer = 10 * integer + (*digits++ - '0');
+        return from_integer(reader->ctx, shape, is_negative ? -integer : integer);
+    }
+    case SHAPE_FLOAT: {
+        JSValue number = is_digit(peek(reader)) || peek(reader) == '-' ? read_number(reader) : JS_EXCEPTION;
+        if (JS_IsNumber(number)) return number;
+        JS_FreeValue(reader->ctx, number);
+        return JS_EXCEPTION;
+    }
+    case SHAPE_MAYBE:
+        return take_word(reader, "null", 4) ? js_dup(shape.parts[1]) : read_as(reader, shape.parts[0]);
+    case SHAPE_DEFAULT:
+        return read_as(reader, shape.parts[0]);
+    case SHAPE_ARRAY:
+    case SHAPE_TUPLE:
+        return read_array_as(reader, shape);
+    case SHAPE_OBJECT:
+        return read_object_as(reader, shape);
+    case SHAPE_UNION:
+        for (uint32_t i = 0; i < shape.count; i++, reader->at = begin) {
+            JSValue value = read_as(reader, shape.parts[i]);
+            if (!JS_IsException(value)) return value;
+        }
+        return JS_EXCEPTION;
+    default:
+        return JS_EXCEPTION;
+    }
+}
+
+/* Reads `"name"` or `{"name":content}`, and returns `[entry, arguments]`. */
+static JSValue read_call(JsonReader *reader, JSValueConst entries) {
+    JSContext *ctx = reader->ctx;
+    bool has_content = take_token(reader, '{');
+    JSAtom name = take_token(reader, '"') ? read_name(reader) : JS_ATOM_NULL;
+    if (name == JS_ATOM_NULL) return JS_EXCEPTION;
+    JSProperty *property;
+    JSShapeProperty *own = find_own_property(&property, JS_VALUE_GET_OBJ(entries), name);
+    JS_FreeAtom(ctx, name);
+    JSObject *entry = own ? as_dense_array(property->u.value) : NULL;
+    if (!entry || (has_content && !take_token(reader, ':'))) return JS_EXCEPTION;
+    const JSValue *parts = entry->u.array.u.values;
+    if (!has_content && !JS_VALUE_GET_BOOL(parts[2])) return JS_EXCEPTION;
+    const uint8_t *empty = (const uint8_t *)"{}";
+    JSValue arguments = read_as(has_content ? reader : &(JsonReader){ctx, empty, empty, empty + 2}, parts[1]);
+    if (JS_IsException(arguments)) return arguments;
+    JSValue pair[] = {parts[0], arguments};
+    JSValue call = !has_content || take_token(reader, '}') ? js_create_array(ctx, 2, pair) : JS_EXCEPTION;
+    JS_FreeValue(ctx, arguments);
+    return call;
+}
+
+static JSValue decode_as(JSContext *ctx, const uint8_t *bytes, size_t length, JSValueConst description,
+                         JSValue (*read)(JsonReader *, JSValueConst)) {
+    JsonReader reader = {ctx, bytes, bytes, bytes + length};
+    JSValue value = read(&reader, description);
+    skip_blanks(&reader);
+    if (reader.at == reader.end) return value;
+    JS_FreeValue(ctx, value);
+    return JS_EXCEPTION;
+}
+
+/* Keys. */
+
+static bool put_key_as(JSContext *ctx, JSValueConst description, JSValueConst value) {
+    Shape shape = shape_of(description);
+    switch (shape.kind) {
+    case SHAPE_STRING:
+    case SHAPE_ENUM:
+        return is_text_of(ctx, shape, value) && !put_string(ctx, value, ESCAPE_KEY) && !dbuf_put(&encoded, "\0\1", 2);
+    case SHAPE_UUID:
+        if (!is_uuid(value)) return false;
+        for (const uint8_t *at = str8(JS_VALUE_GET_STRING(value)), *end = at + UUID_CHARACTERS; at < end; at += 2) {
+            at += *at == '-';
+            dbuf_putc(&encoded, from_hex(at[0]) << 4 | from_hex(at[1]));
+        }
+        return true;
+    case SHAPE_BOOLEAN:
+        return JS_IsBool(value) && !dbuf_putc(&encoded, JS_VALUE_GET_BOOL(value));
+    case SHAPE_INTEGER:
+    case SHAPE_BIGINT:
+    case SHAPE_TIMESTAMP: {
+        uint64_t bits;
+        uint32_t width = width_of(shape);
+        if (!to_bits(ctx, shape, value, &bits)) return false;
+        bits = reverse_bytes(is_signed_shape(shape) ? bits ^ sign_bit(width) : bits, width);
+        return !dbuf_put(&encoded, &bits, width);
+    }
+    case SHAPE_TUPLE: {
+        JSObject *array = as_dense_array(value);
+        if (!array || array->u.array.count != shape.count) return false;
+        for (uint32_t i = 0; i < shape.count; i++) {
+            if (!put_key_as(ctx, shape.parts[i], array->u.array.u.values[i])) return false;
+        }
+        return true;
+    }
+    default:
+        return false;
+    }
+}
+
+static JSValue read_key_as(JsonReader *reader, JSValueConst description) {
+    JSContext *ctx = reader->ctx;
+    Shape shape = shape_of(description);
+    const uint8_t *begin = reader->at;
+    size_t left = reader->end - begin;
+    switch (shape.kind) {
+    case SHAPE_STRING:
+    case SHAPE_ENUM: {
+        const uint8_t *zero = memchr(begin, 0, left);
+        if (!zero) return JS_EXCEPTION;
+        reader->at = zero + 1;
+        return take(reader, 1) ? checked_text(ctx, shape, new_text(ctx, begin, zero - begin)) : JS_EXCEPTION;
+    }
+    case SHAPE_UUID: {
+        char text[UUID_CHARACTERS];
+        if (left < UUID_BYTES) return JS_EXCEPTION;
+        for (uint32_t i = 0; i < UUID_CHARACTERS; reader->at++) {
+            if (is_hyphen_of_uuid(i)) text[i++] = '-';
+            text[i++] = "0123456789abcdef"[*reader->at >> 4];
+            text[i++] = "0123456789abcdef"[*reader->at & 15];
+        }
+        return new_bytes(ctx, text, UUID_CHARACTERS);
+    }
+    case SHAPE_BOOLEAN:
+        return left && *begin <= 1 ? js_bool(*reader->at++) : JS_EXCEPTION;
+    case SHAPE_INTEGER:
+    case SHAPE_BIGINT:
+    case SHAPE_TIMESTAMP: {
+        uint64_t bits = 0;
+        uint32_t width = width_of(shape);
+        if (left < width) return JS_EXCEPTION;
+        memcpy(&bits, begin, width);
+        reader->at += width;
+        return from_integer(ctx, shape, reverse_bytes(bits, width) - (is_signed_shape(shape) ? sign_bit(width) : 0));
+    }
+    case SHAPE_TUPLE: {
+        JSValue array = JS_NewArray(ctx);
+        for (uint32_t i = 0; i < shape.count && !JS_IsException(array); i++) {
+            if (!append(ctx, array, read_key_as(reader, shape.parts[i]))) return JS_EXCEPTION;
+        }
+        return array;
+    }
+    default:
+        return JS_EXCEPTION;
+    }
+}
+
+/* The functions of host.d.ts. */
+
+/* Returns the result, or `otherwise`. Drops any exception, which the library will meet again. */
+static JSValue or_else(JSContext *ctx, JSValue result, JSValueConst otherwise) {
+    if (JS_HasException(ctx)) JS_FreeValue(ctx, JS_GetException(ctx));
+    return JS_IsException(result) ? js_dup(otherwise) : result;
+}
+
+/* Starts `encoded` with the bytes `prefix`, and appends a value. The result has at most `max` bytes. */
+static JSValue encode_as(JSContext *ctx, JSValueConst *arguments, size_t max,
+                         bool (*put)(JSContext *, JSValueConst, JSValueConst)) {
+    JSString *prefix = as_narrow_string(arguments[2]);
+    reserve(&encoded, 0);
+    if (prefix && prefix->len) dbuf_put(&encoded, str8(prefix), prefix->len);
+    bool is_done = prefix && put(ctx, arguments[0], arguments[1]) && encoded.size <= max;
+    return or_else(ctx, is_done ? take_encoded(ctx) : JS_EXCEPTION, JS_UNDEFINED);
+}
+
+HOST_FUNCTION(to_json_as) { return encode_as(ctx, arguments, VALUE_BYTES_MAX, put_as); }
+HOST_FUNCTION(to_key_as) { return encode_as(ctx, arguments, KEY_BYTES_MAX, put_key_as); }
+
+HOST_FUNCTION(from_json_as) {
+    JSString *json = as_narrow_string(arguments[1]);
+    return or_else(ctx, json ? decode_as(ctx, str8(json), json->len, arguments[0], read_as) : JS_EXCEPTION, arguments[2]);
+}
+
+HOST_FUNCTION(get_as) {
+    int64_t length = fetch(ctx, arguments[1]);
+    if (length < 0) return length == FETCH_FAILED ? JS_EXCEPTION : JS_UNDEFINED;
+    return or_else(ctx, decode_as(ctx, fetched.buf, length, arguments[0], read_as), arguments[2]);
+}
+
+HOST_FUNCTION(input_call) {
+    if (!call.rest) fail_here(ONLY_IN_HANDLERS("the input exists"));
+    uint32_t offset;
+    if (to_size(ctx, arguments[1], &offset)) return JS_EXCEPTION;
+    if (!JS_IsObject(arguments[0]) || offset > call.rest_length) return JS_UNDEFINED;
+    return or_else(ctx, decode_as(ctx, call.rest + offset, call.rest_length - offset, arguments[0], read_call), JS_UNDEFINED);
+}
+
+HOST_FUNCTION(from_key_as) {
+    JSString *key = as_narrow_string(arguments[1]);
+    uint32_t offset;
+    if (to_size(ctx, arguments[2], &offset)) return JS_EXCEPTION;
+    if (!key || offset > key->len) return JS_UNDEFINED;
+    JsonReader reader = {ctx, str8(key), str8(key) + offset, str8(key) + key->len};
+    JSValue value = read_key_as(&reader, arguments[0]);
+    if (reader.at == reader.end) return or_else(ctx, value, JS_UNDEFINED);
+    JS_FreeValue(ctx, value);
+    return or_else(ctx, JS_EXCEPTION, JS_UNDEFINED);
+}

@@ -1,0 +1,99 @@
+// Conversions of byte strings.
+
+import { type Bytes, host } from "./runtime.ts";
+import { Kind, type Shape } from "./types/shape.ts";
+
+const UUID: Shape = [Kind.uuid];
+const BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+const DIGIT_PAIRS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
+
+/** Returns the length of a string in UTF-8. Limits on keys and values count these bytes. */
+export function byteLength(text: string): number {
+  return host.toUtf8(text).length;
+}
+
+/** Cuts a string to a number of bytes, and replaces halves of surrogate pairs. */
+export function truncate(text: string, length: number): string {
+  const bytes = host.toUtf8(text.slice(0, length).toWellFormed());
+  let end = Math.min(length, bytes.length);
+  while (end < bytes.length && (bytes.charCodeAt(end) & 0xc0) === 0x80) end--;
+  return host.fromUtf8(bytes.slice(0, end));
+}
+
+/** Returns `undefined` if the bytes are not UTF-8. */
+export function toText(bytes: Bytes): string | undefined {
+  try {
+    return host.fromUtf8(bytes);
+  } catch (error) {
+    if (error instanceof TypeError) return undefined;
+    throw error;
+  }
+}
+
+export function toHex(bytes: Bytes): string {
+  let hex = "";
+  for (let at = 0; at < bytes.length; at++) hex += DIGIT_PAIRS[bytes.charCodeAt(at)];
+  return hex;
+}
+
+/** The caller checks the digits. */
+export function fromHex(hex: string): Bytes {
+  let bytes = "";
+  for (let at = 0; at < hex.length; at += 2) {
+    bytes += String.fromCharCode(Number.parseInt(hex.slice(at, at + 2), 16));
+  }
+  return bytes;
+}
+
+export function toUuid(bytes: Bytes): string {
+  return host.fromKeyAs(UUID, bytes, 0) as string;
+}
+
+/** The caller checks the UUID. */
+export function fromUuid(uuid: string): Bytes {
+  return host.toKeyAs(UUID, uuid, "") ?? fromHex(uuid.replaceAll("-", ""));
+}
+
+export function toArray(bytes: Bytes): Uint8Array {
+  const array = new Uint8Array(bytes.length);
+  for (let at = 0; at < bytes.length; at++) array[at] = bytes.charCodeAt(at);
+  return array;
+}
+
+export function fromArray(array: Uint8Array): Bytes {
+  let bytes = "";
+  for (let at = 0; at < array.length; at += 4096) {
+    bytes += Reflect.apply(String.fromCharCode, null, array.subarray(at, at + 4096));
+  }
+  return bytes;
+}
+
+export function toBase64(array: Uint8Array): string {
+  const groups = [];
+  for (let at = 0; at < array.length; at += 3) {
+    const bits = ((array[at] ?? 0) << 16) | ((array[at + 1] ?? 0) << 8) | (array[at + 2] ?? 0);
+    const group = `${BASE64[bits >> 18]}${BASE64[(bits >> 12) & 63]}${BASE64[(bits >> 6) & 63]}${BASE64[bits & 63]}`;
+    groups.push(at + 3 > array.length ? group.slice(0, array.length - at + 1).padEnd(4, "=") : group);
+  }
+  return groups.join("");
+}
+
+/** Returns `undefined` unless `text` is base64 with padding. */
+export function fromBase64(text: string): Uint8Array | undefined {
+  if (text.length % 4 !== 0) return undefined;
+  const digits = text.length - (text.endsWith("==") ? 2 : text.endsWith("=") ? 1 : 0);
+  const array = new Uint8Array((digits * 3) >> 2);
+  let bits = 0;
+  for (let at = 0; at < digits; at++) {
+    const digit = BASE64.indexOf(text.charAt(at));
+    if (digit < 0) return undefined;
+    bits = (bits << 6) | digit;
+    if (at % 4 !== 0) array[(((at + 1) * 3) >> 2) - 1] = bits >> (6 - 2 * (at % 4));
+  }
+  return array;
+}
+
+/** Shows bytes in a message. It has no backslash, which nodes would escape again. */
+export function percentEncoded(bytes: Bytes): string {
+  return bytes.replace(/[^\w .@-]/g, (byte) => `%${toHex(byte)}`);
+}

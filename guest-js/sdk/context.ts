@@ -1,0 +1,100 @@
+// The first parameter of every handler.
+
+import { toUuid } from "./bytes.ts";
+import { Refusal } from "./errors.ts";
+import { type Bytes, host } from "./runtime.ts";
+import { emit } from "./store/store.ts";
+import type { Json } from "./types/containers.ts";
+import { uuid } from "./types/scalars.ts";
+
+/** Stands for a client without a session. */
+export const NIL_SESSION: Bytes = "\0".repeat(16);
+
+/** A person with a token of the cluster's login provider. */
+export interface User {
+  /** The claim `sub` of the token. */
+  readonly id: string;
+  /** The claims that the configuration of the nodes lists. */
+  readonly claims: Readonly<Record<string, Json | undefined>>;
+}
+
+/** The context of a query, which can only read. */
+export class ReadContext {
+  /** The user who sent the command or query. `undefined` for a client, and in timers and hooks. */
+  readonly user: User | undefined;
+
+  constructor(user?: User) {
+    this.user = user;
+  }
+
+  /** Milliseconds since 1970, equal on all nodes. Unlike `Date.now()`, it has microseconds as a fraction. */
+  get time(): number {
+    return host.time() / 1000;
+  }
+
+  /** The name of the authenticated client that sent the command or query. */
+  get caller(): string | undefined {
+    return host.sessionClient(host.session() ?? NIL_SESSION);
+  }
+
+  /** The session of the sender. Users have none, and clients of the HTTP API often have none. */
+  get session(): string | undefined {
+    const session = host.session();
+    return session && toUuid(session);
+  }
+
+  /** The index of the log entry. For a query, this is the last applied entry. */
+  get logIndex(): number {
+    return host.index();
+  }
+
+  /** The position of the operation in its log entry. */
+  get position(): number {
+    return host.position();
+  }
+
+  /** Returns the session of the sender, or refuses the command. */
+  requireSession(): string {
+    const session = this.session;
+    if (session !== undefined) return session;
+    throw new Refusal(Refusal.NO_SESSION, "this command needs a session; over HTTP, `/v1/stream` opens one");
+  }
+}
+
+/** The context of a command, timer or hook. Its changes take effect only if it ends without an exception. */
+export class Context extends ReadContext {
+  /** Returns a random UUID. It is unique, but not secret: the log has its seed. */
+  uuid(): string {
+    return withVersion(host.randomBytes(16), 4);
+  }
+
+  /** Returns a UUID that sorts by its millisecond. */
+  uuidV7(): string {
+    return withVersion(host.toIntegerKey(Math.floor(this.time), 6, false) + host.randomBytes(10), 7);
+  }
+
+  closeSession(session: string): void {
+    emit(`\x04${uuid.key.encode(session)}`);
+  }
+}
+
+function withVersion(bytes: Bytes, version: number): string {
+  const marked = [
+    (bytes.charCodeAt(6) & 15) | (version << 4),
+    bytes.charCodeAt(7),
+    (bytes.charCodeAt(8) & 63) | 128,
+  ];
+  return toUuid(bytes.slice(0, 6) + String.fromCharCode(...marked) + bytes.slice(9));
+}
+
+/** The result of a timer or hook, which is ignored. It must not be a promise. */
+// biome-ignore lint/suspicious/noConfusingVoidType: `void` alone would also allow an async function.
+export type Ignored = void | null | boolean | number | bigint | string | (object & { then?: never });
+
+/** Returns the result of a function of the module, unless it is a promise. */
+export function synchronous<T>(result: T): T {
+  if (typeof result === "object" && result instanceof Promise) {
+    throw new TypeError("a handler returned a promise: it runs in one step, so remove `async`");
+  }
+  return result;
+}

@@ -1,0 +1,139 @@
+// Application errors.
+
+import { declare, registry } from "./registry.ts";
+import { BAD, wrongType } from "./types/mismatch.ts";
+import { type Fields, type ObjectOf, object } from "./types/object.ts";
+import type { Type } from "./types/type.ts";
+
+const RESERVED = 0xffff_0000;
+
+/**
+ * An application error. All changes of the operation are dropped, and the client gets the code and the
+ * message. Any other exception is a bug, and ends the operation with the trap `panicked`.
+ *
+ * `defineError` makes errors that also have a name and fields.
+ */
+export class Refusal extends Error {
+  /** A command, query or cursor cannot be decoded. */
+  static readonly MALFORMED_PAYLOAD = 0xffff_0001;
+  /** A stored key or value cannot be decoded. Its type has changed without a migration. */
+  static readonly MALFORMED_STATE = 0xffff_0002;
+  /** An encoded key has more than 1,024 bytes. */
+  static readonly KEY_TOO_LONG = 0xffff_0004;
+  /** A value has more than 1 MiB, or a job more than 128 KiB. */
+  static readonly VALUE_TOO_LARGE = 0xffff_0005;
+  /** The module does not have this migration. */
+  static readonly NO_MIGRATION = 0xffff_0006;
+  /** A sequence has no more numbers. */
+  static readonly SEQUENCE_EXHAUSTED = 0xffff_0007;
+  /** The command needs a session, and its sender has none. */
+  static readonly NO_SESSION = 0xffff_0008;
+  /** Another row has the same field in a unique index. */
+  static readonly NOT_UNIQUE = 0xffff_0009;
+  /** The session does not have this job, perhaps not any more. */
+  static readonly NOT_ASSIGNED = 0xffff_000a;
+  /** The capability of a job has no value, or more than 256 bytes. */
+  static readonly INVALID_CAPABILITY = 0xffff_000b;
+  /** The user may not do this. The HTTP API answers with status 403. */
+  static readonly FORBIDDEN = 0xffff_000c;
+
+  readonly code: number;
+
+  /** Clients decide by the code, so never change its meaning. Your own codes are below 0xffff0000. */
+  constructor(code: number, message: string) {
+    super(message);
+    if (code !== code >>> 0) throw new RangeError(`the code of an error has 32 bits, but is ${code}`);
+    this.code = code;
+  }
+}
+
+Refusal.prototype.name = "Refusal";
+
+/** An error of `defineError`. Its `name` is the one that clients see. */
+export class NamedRefusal<F> extends Refusal {
+  readonly fields: F;
+  /** The fields as they were at the `throw`, for `host.toJson`. */
+  readonly #json: unknown;
+
+  constructor(name: string, code: number, message: string, fields: F, json: unknown) {
+    super(code, message);
+    this.name = name;
+    this.fields = fields;
+    this.#json = json;
+  }
+
+  /** Returns the JSON for a client (docs/module-abi.md, "Outcome"). */
+  payload(): unknown {
+    return { error: this.name, message: this.message.toWellFormed(), fields: this.#json };
+  }
+}
+
+export interface ErrorDefinition<F extends Fields> {
+  /** Clients decide by the code, so never change its meaning. */
+  code: number;
+  /** A comment for generated clients. */
+  description?: string;
+  fields?: F;
+  message: string | ((fields: ObjectOf<F>) => string);
+}
+
+/** Any result of `defineError`. */
+export type ErrorClass = (new (
+  fields: never,
+) => Refusal) & {
+  readonly definition: { name: string; code: number; description: string | undefined; fields: Type<unknown> };
+};
+
+export type DefinedError<T> = new (...fields: keyof T extends never ? [] : [fields: T]) => NamedRefusal<T>;
+
+/**
+ * Defines an error with a name and fields. Generated clients get a class for it.
+ *
+ * ```ts
+ * const SoldOut = defineError("sold-out", {
+ *   code: 1,
+ *   fields: { left: t.uint() },
+ *   message: ({ left }) => `only ${left} are left`,
+ * });
+ * throw new SoldOut({ left: 2 });
+ * ```
+ */
+export function defineError<F extends Fields = Record<never, never>>(
+  name: string,
+  { code, description, fields, message }: ErrorDefinition<F>,
+): DefinedError<ObjectOf<F>> {
+  if (!/^[a-z][a-z0-9-]*$/.test(name)) throw new TypeError(`name the error "${name}" like "sold-out"`);
+  if (code !== code >>> 0 || code >= RESERVED) {
+    throw new RangeError(`the code of the error ${name} must be an integer from 0 to ${RESERVED - 1}`);
+  }
+  const type = object(fields ?? {});
+  class Defined extends NamedRefusal<ObjectOf<F>> {
+    static readonly definition = { name, code, description, fields: type };
+
+    constructor(values = {} as ObjectOf<F>) {
+      const json = type.write(values);
+      if (json === BAD) throw wrongType(`the error ${name}`);
+      super(name, code, typeof message === "string" ? message : message(values), values, json);
+    }
+  }
+  return declare(registry.errors, Defined, "an error") as DefinedError<ObjectOf<F>>;
+}
+
+export function malformedPayload(what: string, reason: string): Refusal {
+  return new Refusal(Refusal.MALFORMED_PAYLOAD, `malformed ${what}: ${reason}`);
+}
+
+export function malformedState(collection: string, reason: string): Refusal {
+  return new Refusal(Refusal.MALFORMED_STATE, `malformed state in "${collection}": ${reason}`);
+}
+
+/** Returns the refusal that `work` throws, if any. */
+export function refusalOf(work: () => unknown): Refusal | undefined {
+  try {
+    work();
+    return undefined;
+  } catch (error) {
+    if (error instanceof Refusal) return error;
+    throw error;
+  }
+}

@@ -1,0 +1,191 @@
+// The exports of a module: decodes the input, calls the module, and encodes the outcome (docs/module-abi.md).
+
+import { toText, toUuid } from "./bytes.ts";
+import type { Calls } from "./calls.ts";
+import { Context, ReadContext, synchronous, type User } from "./context.ts";
+import { malformedPayload, NamedRefusal, Refusal } from "./errors.ts";
+import type { Module, SessionEnd } from "./module.ts";
+import { convertPayload } from "./payloads.ts";
+import { type Bytes, host } from "./runtime.ts";
+import { describeIndexes, prepare } from "./store/activation.ts";
+import { checkData } from "./store/check.ts";
+import { type Migration, runStep } from "./store/migration.ts";
+import * as sessions from "./store/sessions.ts";
+import { fireTimer } from "./store/timers.ts";
+
+const SESSION_ENDS: SessionEnd[] = ["other", "expired", "closed-by-client", "closed-by-module", "too-slow"];
+
+const Tag = {
+  command: 1,
+  sessionCreated: 2,
+  sessionExpired: 3,
+  acknowledged: 4,
+  timer: 5,
+  migrationStep: 9,
+  checkData: 10,
+  sessionExists: 12,
+  sessionGone: 13,
+  describe: 15,
+} as const;
+
+/** Reads the fields of the input in order. */
+class Input {
+  offset = 0;
+
+  integer(width: number): number {
+    return Number(host.fromLittleEndian(this.take(width), 0, width));
+  }
+
+  /** Reads a length, and as many bytes. */
+  bytes(): Bytes {
+    return this.take(this.integer(4));
+  }
+
+  capabilities(): sessions.CapabilityList {
+    const text = () => host.fromUtf8(this.bytes());
+    return Array.from({ length: this.integer(4) }, () => [text(), text()]);
+  }
+
+  rest(): Bytes {
+    return host.input(this.offset);
+  }
+
+  argument(): string {
+    const text = toText(this.rest());
+    if (text === undefined) throw malformedPayload("argument", "expected UTF-8");
+    return text;
+  }
+
+  private take(length: number): Bytes {
+    this.offset += length;
+    return host.input(this.offset - length, length);
+  }
+}
+
+/** Returns the outcome for a refusal. Only clients get names and fields, because nodes show errors as text. */
+function refused(error: unknown, isForClient: boolean): Bytes {
+  if (!(error instanceof Refusal)) throw error;
+  const payload =
+    isForClient && error instanceof NamedRefusal
+      ? host.toJson(error.payload())
+      : host.toUtf8(error.message.toWellFormed());
+  return `\x01${host.toLittleEndian(error.code, 4)}${payload}`;
+}
+
+function hook(run: (tag: number, input: Input) => Bytes): QuorateHandler {
+  return (tag) => {
+    try {
+      return run(tag, new Input());
+    } catch (error) {
+      return refused(error, false);
+    }
+  };
+}
+
+function call(calls: Calls, cx: ReadContext, offset: number): Bytes {
+  try {
+    return calls.run(cx, offset);
+  } catch (error) {
+    return refused(error, true);
+  }
+}
+
+function userCall(calls: Calls, UserContext: typeof ReadContext): QuorateHandler {
+  return () => {
+    const length = new Input().integer(4);
+    const { id, claims = {} } = host.inputJson(4, length) as User;
+    return call(calls, new UserContext({ id, claims: Object.setPrototypeOf(claims, null) }), 4 + length);
+  };
+}
+
+/** Handles the calls of `quorate_apply` other than commands. Returns the response. */
+function event(module: Module, cx: Context, tag: number, input: Input): Bytes {
+  const id = host.session() ?? "";
+  const created = (capabilities: sessions.CapabilityList) =>
+    synchronous(module.sessionCreated?.(cx, toUuid(id), sessions.byName(capabilities)));
+  switch (tag) {
+    case Tag.sessionCreated: {
+      const capabilities = input.capabilities();
+      sessions.begin(cx, id, capabilities);
+      created(capabilities);
+      return "";
+    }
+    case Tag.sessionExpired: {
+      const reason = SESSION_ENDS[input.integer(1)] ?? "other";
+      synchronous(module.sessionExpired?.(cx, toUuid(id), reason, sessions.byName(input.capabilities())));
+      sessions.end(cx, id, reason === "closed-by-client");
+      return "";
+    }
+    case Tag.acknowledged:
+      synchronous(module.requestAcknowledged?.(cx, toUuid(id), input.integer(8)));
+      return "";
+    case Tag.timer: {
+      const timer = { due: input.integer(8), key: input.bytes(), payload: input.rest() };
+      if (!sessions.continueEnd(cx, timer)) fireTimer(cx, timer);
+      return "";
+    }
+    case Tag.sessionExists:
+      return sessions.adopt(cx, id, input.capabilities(), created);
+    case Tag.sessionGone:
+      return sessions.forget(cx, id);
+    default:
+      // Newer nodes may report other events.
+      return "";
+  }
+}
+
+function migration(cx: Context, direction: "from" | "to", migrations: Record<number, Migration> = {}) {
+  return hook((tag, input) => {
+    const versions = { from: input.integer(4), to: input.integer(4) };
+    const [number, cursor] = tag === Tag.migrationStep ? [input.integer(4), input.bytes()] : [0, ""];
+    const migrate = migrations[versions[direction]];
+    if (!migrate) {
+      throw new Refusal(
+        Refusal.NO_MIGRATION,
+        `no migration ${direction} state version ${versions[direction]}`,
+      );
+    }
+    const next = runStep(
+      cx,
+      migrate,
+      { ...versions, argument: input.argument() },
+      number === 0 ? undefined : cursor,
+    );
+    return next === undefined ? "\0" : `\x02${next}`;
+  });
+}
+
+export function exportsOf(module: Module, commands: Calls, queries: Calls): QuorateRegistration["exports"] {
+  const cx = Object.freeze(new Context());
+  const readContext = Object.freeze(new ReadContext());
+  const otherEvent = hook((tag, input) => `\0${event(module, cx, tag, input)}`);
+  const conversion = (direction: "from-json" | "to-json") => (kind: number) => {
+    try {
+      return `\0${convertPayload(kind, direction, commands, queries)}`;
+    } catch (error) {
+      return refused(error, false);
+    }
+  };
+  // Without these exports, nodes refuse users before anything reaches the log.
+  const forUsers = (commands.isOpenToUsers || queries.isOpenToUsers) && {
+    _quorate_user_command: userCall(commands, Context),
+    _quorate_user_query: userCall(queries, ReadContext),
+  };
+  return {
+    quorate_apply: (tag) => (tag === Tag.command ? call(commands, cx, 0) : otherEvent(tag)),
+    quorate_query: () => call(queries, readContext, 0),
+    quorate_init: hook((_, input) => {
+      synchronous(module.init?.(cx, input.argument()));
+      return "\0";
+    }),
+    quorate_migrate: migration(cx, "from", module.migrateFrom),
+    quorate_migrate_down: migration(cx, "to", module.migrateDownTo),
+    quorate_check_data: hook((tag, input) => `\0${checkData(input.rest(), tag === Tag.checkData)}`),
+    quorate_payload_from_json: conversion("from-json"),
+    quorate_payload_to_json: conversion("to-json"),
+    _quorate_prepare: hook((tag, input) =>
+      tag === Tag.describe ? `\0${describeIndexes()}` : prepare(input.bytes(), input.rest()),
+    ),
+    ...forUsers,
+  };
+}

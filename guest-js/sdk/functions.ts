@@ -1,0 +1,85 @@
+// Commands and queries, as the author of a module declares them.
+
+import type { Context, ReadContext, User } from "./context.ts";
+import { mismatch } from "./types/mismatch.ts";
+import { type Fields, type ObjectOf, object } from "./types/object.ts";
+import { Kind, OTHER } from "./types/shape.ts";
+import { type AnyType, type Infer, Type } from "./types/type.ts";
+
+type Args = Fields | AnyType;
+type NoArgs = Record<never, never>;
+// biome-ignore lint/suspicious/noConfusingVoidType: `void` alone would allow any result, even a promise.
+type NoResult = void | undefined;
+
+/** The arguments as the handler gets them. */
+type Received<A extends Args> = A extends AnyType ? Infer<A> : A extends Fields ? ObjectOf<A> : never;
+/** The arguments as a client sends them. */
+type Sent<A extends Args> = A extends AnyType
+  ? Infer<A>
+  : A extends Fields
+    ? ObjectOf<A, "optional" | "default">
+    : never;
+
+export interface FunctionDefinition<C, A extends Args, R> {
+  /** A comment for generated clients and the console. */
+  description?: string;
+  /** The fields of the argument. With a single type instead, clients send only its value: `{"add":5}`. */
+  args?: A;
+  /** The type of the result. Without it, clients receive `null`. */
+  returns?: AnyType<R>;
+  /** Opens the function to the users for whom this returns true. Without it, all users are refused. */
+  allow?: (user: User, args: Received<A>, cx: ReadContext) => boolean;
+  /** The name for clients. By default, `payOut` is `pay-out`. */
+  name?: string;
+  /** Old names that still work, so that a rename breaks no client. */
+  aliases?: readonly string[];
+  /** For the only command or query: clients send just its argument, or `null` if it has none. */
+  unnamed?: boolean;
+  handler: (cx: C, args: Received<A>) => NoInfer<R>;
+}
+
+/** A command or query that takes `I` and returns `R`. */
+export interface ModuleFunction<Kind = string, I = unknown, R = unknown> {
+  readonly kind: Kind;
+  readonly args: AnyType<I>;
+  readonly returns: AnyType<R>;
+  /** The JSON of a call: `"name"`, `{"name":{"field":5}}` or `{"name":5}`. */
+  readonly form: "none" | "fields" | "value";
+  /** The number of fields that a client must send. */
+  readonly requiredFields: number;
+  readonly definition: Omit<FunctionDefinition<never, never, unknown>, "args" | "returns">;
+}
+
+const noResult = new Type<undefined>({
+  read: () => undefined,
+  write: (value) => (value === undefined ? null : mismatch("no result, because `returns` is missing", value)),
+  schema: () => ({ type: "null" }),
+  shape: [Kind.maybe, OTHER, undefined],
+});
+
+function declared<Kind, C, A extends Args, R>(kind: Kind, definition: FunctionDefinition<C, A, R>) {
+  const { args = {}, returns = noResult } = definition;
+  const fields = args instanceof Type ? undefined : Object.values<AnyType>(args);
+  return {
+    kind,
+    args: args instanceof Type ? args : object(args),
+    returns,
+    form: fields === undefined ? "value" : fields.length === 0 ? "none" : "fields",
+    requiredFields: fields?.filter((field) => field.presence === "required").length ?? 0,
+    definition,
+  } as ModuleFunction<Kind, Sent<A>, R>;
+}
+
+/** Declares a command. It changes everything or nothing, and takes effect once. */
+export function command<A extends Args = NoArgs, R = NoResult>(
+  definition: FunctionDefinition<Context, A, R>,
+): NoInfer<ModuleFunction<"command", Sent<A>, R>> {
+  return declared("command" as const, definition);
+}
+
+/** Declares a query. It can only read, and clients can follow its answer live. */
+export function query<A extends Args = NoArgs, R = NoResult>(
+  definition: FunctionDefinition<ReadContext, A, R>,
+): NoInfer<ModuleFunction<"query", Sent<A>, R>> {
+  return declared("query" as const, definition);
+}

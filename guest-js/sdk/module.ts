@@ -1,0 +1,48 @@
+// The definition of a whole module.
+
+import type { Context, Ignored } from "./context.ts";
+import type { ErrorClass } from "./errors.ts";
+import type { ModuleFunction } from "./functions.ts";
+import { registry } from "./registry.ts";
+import type { Migration } from "./store/migration.ts";
+
+export type Commands = Record<string, ModuleFunction<"command">>;
+export type Queries = Record<string, ModuleFunction<"query">>;
+
+/** The values that a client named when it opened its session. Only the cluster can set `quorate.client`. */
+export type Capabilities = Readonly<Record<string, string | undefined>>;
+
+export type SessionEnd = "expired" | "closed-by-client" | "closed-by-module" | "too-slow" | "other";
+
+export interface ModuleDefinition<C extends Commands = Commands, Q extends Queries = Queries> {
+  commands?: C;
+  queries?: Q;
+  /** The version of the stored data, 1 by default. Increase it if an older module could not read the data. */
+  stateVersion?: number;
+  /** Converts the data of each of these state versions to the present one. */
+  migrateFrom?: Record<number, Migration>;
+  /** Converts the present data back to each of these state versions, for a rollback. */
+  migrateDownTo?: Record<number, Migration>;
+  /** Runs when a cluster installs the module, but not at an upgrade. */
+  init?: (cx: Context, argument: string) => Ignored;
+  /** Runs when a client opens a session. A refusal rejects the session. */
+  sessionCreated?: (cx: Context, session: string, capabilities: Capabilities) => Ignored;
+  /** Runs after a session has ended. After an exception, it runs again later. */
+  sessionExpired?: (cx: Context, session: string, reason: SessionEnd, capabilities: Capabilities) => Ignored;
+  /** Runs when a client has acknowledged its requests up to this number. */
+  requestAcknowledged?: (cx: Context, session: string, upTo: number) => Ignored;
+}
+
+export interface Module<C extends Commands = Commands, Q extends Queries = Queries>
+  extends ModuleDefinition<C, Q> {
+  /** The errors that were declared before the module. A test may import several modules. */
+  readonly errors: readonly ErrorClass[];
+}
+
+/** Defines a module. Make it the default export of the main file. */
+export function defineModule<
+  C extends Commands = Record<never, never>,
+  Q extends Queries = Record<never, never>,
+>(definition: ModuleDefinition<C, Q>): Module<C, Q> {
+  return { ...definition, errors: [...registry.errors] };
+}

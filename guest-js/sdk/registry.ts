@@ -1,0 +1,24 @@
+// Everything that the top-level code of a module declares, in order.
+
+import type { ErrorClass } from "./errors.ts";
+import type { Requests } from "./requests.ts";
+import type { Collection } from "./store/collection.ts";
+import type { Timers } from "./store/timers.ts";
+
+interface Registry {
+  collections: Collection[];
+  timers: Timers<unknown>[];
+  errors: ErrorClass[];
+  requests: Requests<unknown>[];
+}
+
+export const registry: Registry = { collections: [], timers: [], errors: [], requests: [] };
+
+export const phase = { current: "loading" as "loading" | "running" | "migrating" };
+
+/** A migration may also declare a collection, as another version has it. That one is not listed. */
+export function declare<T, D extends T>(list: T[], declared: D, what: string): D {
+  if (phase.current === "loading") list.push(declared);
+  else if (phase.current === "running") throw new Error(`declare ${what} at the top level of a file`);
+  return declared;
+}

@@ -1,0 +1,42 @@
+// Messages from the module to the sessions of clients.
+
+import type { Context } from "./context.ts";
+import { declare, registry } from "./registry.ts";
+import { host } from "./runtime.ts";
+import { emit } from "./store/store.ts";
+import { object } from "./types/object.ts";
+import { uuid } from "./types/scalars.ts";
+import { type AnyType, encodeJson } from "./types/type.ts";
+
+export interface RequestOptions {
+  /** Clients receive `{"VARIANT": request}`. A module with several kinds of requests or jobs needs this for each. */
+  variant?: string | undefined;
+}
+
+export class Requests<T> {
+  readonly variant: string | undefined;
+  /** The type of the whole payload, with the variant. */
+  readonly payload: AnyType;
+
+  constructor(type: AnyType<T>, { variant }: RequestOptions) {
+    this.variant = variant;
+    this.payload = variant === undefined ? type : object({ [variant]: type });
+  }
+
+  /** Sends a request. The cluster repeats it until the client acknowledges it, or its session ends. */
+  send(_cx: Context, to: string | readonly string[], request: T): void {
+    const sessions = typeof to === "string" ? [to] : to;
+    const payload = encodeJson(
+      this.payload,
+      this.variant === undefined ? request : { [this.variant]: request },
+      "the request",
+    );
+    if (sessions.length === 0) return;
+    emit(`\x01${host.toLittleEndian(sessions.length, 4)}${sessions.map(uuid.key.encode).join("")}${payload}`);
+  }
+}
+
+/** Declares a kind of message to the sessions of clients. */
+export function requests<T>(type: AnyType<T>, options: RequestOptions = {}): Requests<T> {
+  return declare(registry.requests, new Requests(type, options), "requests");
+}

@@ -1,0 +1,68 @@
+// Hands a module to the runtime. The build calls `start` after the top-level code of the module.
+
+import "./console.ts";
+import { Calls } from "./calls.ts";
+import { exportsOf } from "./exports.ts";
+import type { Module } from "./module.ts";
+import { phase, registry } from "./registry.ts";
+import { host } from "./runtime.ts";
+import { schemaOf } from "./schema.ts";
+
+export function start(module: Module, { name, version }: { name: string; version: string }): void {
+  if (!Array.isArray(module?.errors)) throw new TypeError("the default export must be defineModule({ ... })");
+  checkDeclarations();
+  const commands = new Calls("command", module.commands);
+  const queries = new Calls("query", module.queries);
+  const stateVersion = module.stateVersion ?? 1;
+  const versions = (migrations = {}) => Object.keys(migrations).map(Number);
+  phase.current = "running";
+  host.register({
+    manifest: {
+      name,
+      version,
+      abi: 1,
+      "state-version": stateVersion,
+      "migrates-from": versions(module.migrateFrom),
+      "migrates-down-to": versions(module.migrateDownTo),
+      codec: "json",
+    },
+    schema: schemaOf(commands, queries),
+    exports: exportsOf(module, commands, queries),
+  });
+}
+
+function checkDeclarations(): void {
+  const { collections, timers, errors, requests } = registry;
+  const indexes = collections.flatMap((collection) => collection.indexes);
+  const withTimers = collections.filter((collection) => collection.sessionsPrefix !== undefined);
+  checkDistinct(
+    [...collections, ...indexes].map((it) => it.name),
+    "collections or indexes have the name",
+  );
+  checkDistinct(
+    [...timers, ...withTimers].map((it) => it.name),
+    "timers or jobs have the name",
+  );
+  checkDistinct(
+    errors.map((it) => it.definition.name),
+    "errors have the name",
+  );
+  checkDistinct(
+    errors.map((it) => it.definition.code),
+    "errors have the code",
+  );
+  if (requests.length > 1 && requests.some((it) => it.variant === undefined)) {
+    throw new TypeError(
+      "the module has several kinds of jobs or requests, so give each the option `variant`",
+    );
+  }
+  checkDistinct(
+    requests.map((it) => it.variant),
+    "jobs or requests have the variant",
+  );
+}
+
+function checkDistinct(values: unknown[], what: string): void {
+  const repeated = values.findIndex((value, at) => values.indexOf(value) !== at);
+  if (repeated >= 0) throw new TypeError(`two ${what} ${values[repeated]}`);
+}

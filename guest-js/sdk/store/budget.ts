@@ -1,0 +1,48 @@
+// Limits for work that continues in another operation.
+
+import type { Bytes } from "../runtime.ts";
+import { cursor } from "./cursor.ts";
+import { past } from "./store.ts";
+
+/** An entry costs as much fuel as this number of its bytes, roughly. */
+const ENTRY_BYTES = 256;
+/** For a step of a migration or preparation: at most 1,024 entries. */
+export const STEP_BYTES = 256 << 10;
+
+/** The work that an operation may still do. A module cannot read its fuel, so this counts decoded bytes. */
+export class Budget {
+  private bytes: number;
+
+  constructor(bytes: number) {
+    this.bytes = bytes;
+  }
+
+  /** Counts an entry of this size. */
+  spend(bytes: number): void {
+    this.bytes -= ENTRY_BYTES + bytes;
+  }
+
+  get isSpent(): boolean {
+    return this.bytes <= 0;
+  }
+}
+
+/**
+ * Calls `each` for the stored entries with this prefix, in order. Begins at `from` if that key has the prefix.
+ * Returns the key at which to continue, if the budget ends first.
+ */
+export function visit(
+  prefix: Bytes,
+  from: Bytes,
+  budget: Budget,
+  each: (key: Bytes, value: Bytes) => void,
+): Bytes | undefined {
+  const next = cursor(from.startsWith(prefix) ? from : prefix, past(prefix));
+  for (let entry = next(); entry; entry = next()) {
+    const [key, value] = entry;
+    if (budget.isSpent) return key;
+    budget.spend(key.length + value.length);
+    each(key, value);
+  }
+  return undefined;
+}

@@ -1,0 +1,45 @@
+// Decodes all stored data before a deployment (docs/module-abi.md, "Check of the data").
+
+import { percentEncoded } from "../bytes.ts";
+import { Refusal, refusalOf } from "../errors.ts";
+import { registry } from "../registry.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { Budget, STEP_BYTES } from "./budget.ts";
+import { after } from "./store.ts";
+
+const ENTRIES_MAX = 1000;
+/** The name of an unknown collection is cut to this length. */
+const NAME_BYTES_MAX = 64;
+
+/** Decodes the entries from the key `start` on, up to a limit. Returns the response of `quorate_check_data`. */
+export function checkData(start: Bytes, isPrepared: boolean): Bytes {
+  const owners = new Map(
+    registry.collections.flatMap((it) => [it, ...it.indexes].map(({ name }) => [name, it] as const)),
+  );
+  const entries = host.scan(start, "", 0, ENTRIES_MAX);
+  const budget = new Budget(STEP_BYTES);
+  const unknown = new Set<Bytes>();
+  let decoded = 0;
+  let next = "";
+  for (let at = 0; at < entries.length && !budget.isSpent; at += 2) {
+    const key = entries[at] as Bytes;
+    const value = entries[at + 1] as Bytes;
+    const name = key.split("\0", 1)[0] as Bytes;
+    const owner = name === key ? undefined : owners.get(name);
+    next = after(key);
+    budget.spend(value.length);
+    if (!owner) unknown.add(name.slice(0, NAME_BYTES_MAX));
+    // The preparation replaces the entries of an index that do not fit.
+    if (!owner || (!isPrepared && name !== owner.name)) continue;
+    const refusal = refusalOf(() => owner.checkEntry(key, value));
+    if (refusal) {
+      const encoded = percentEncoded(key.slice(name.length + 1));
+      throw new Refusal(refusal.code, refusal.message + (encoded && `, at the key "${encoded}"`));
+    }
+    if (isPrepared) owner.checkIndexes?.(key, value, budget);
+    decoded++;
+  }
+  return (
+    host.toLittleEndian(decoded, 4) + host.toLittleEndian(next.length, 4) + next + [...unknown].join("\0")
+  );
+}

@@ -1,0 +1,135 @@
+// The parts that all collections share. A stored key is the name of its collection, a zero byte, and the
+// encoded key. Values are JSON. The library for Rust stores the same bytes.
+
+import type { Context } from "../context.ts";
+import { malformedState } from "../errors.ts";
+import { declare, registry } from "../registry.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { BAD, reason, wrongType } from "../types/mismatch.ts";
+import type { AnyType, KeyCodec, KeyType } from "../types/type.ts";
+import type { Budget } from "./budget.ts";
+import type { CapabilityList } from "./sessions.ts";
+import { checkKey, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
+
+const { getAs, fromJsonAs, toJsonAs, toKeyAs, fromKeyAs } = host;
+
+export interface FiredTimer {
+  /** In microseconds. */
+  due: number;
+  key: Bytes;
+  payload: Bytes;
+}
+
+/** A collection as the library sees it, at deployments, timers and sessions. */
+export interface Collection {
+  readonly name: string;
+  readonly indexes: readonly { name: string; isUnique: boolean }[];
+  /** The prefix of the stored keys that continue with a session, if the collection follows sessions. */
+  readonly sessionsPrefix?: Bytes;
+  /** Decodes a stored entry of the collection or of its indexes. */
+  checkEntry(key: Bytes, value: Bytes): void;
+  /** Throws if a stored entry shows that an index does not match the rows. */
+  checkIndexes?(key: Bytes, value: Bytes, budget: Budget): void;
+  /**
+   * Repairs the data of another version, from the stored key `from` on. Returns the key at which to continue.
+   * `wasKept` is true if that version had the same state version, and all indexes of the collection.
+   */
+  prepare?(wasKept: boolean, from: Bytes, budget: Budget): Bytes | undefined;
+  /** Runs when all collections are prepared. May have effects. */
+  activate?(wasKept: boolean): void;
+  /** Adds a session. Returns false if the collection has it already, or does not need it. */
+  begin?(cx: Context, session: Bytes, capabilities: CapabilityList): boolean;
+  /** Removes the entries of an ended session. Returns false if it has more. */
+  end?(cx: Context, session: Bytes, isClosedByClient: boolean): boolean;
+  /** Returns false if the timer does not belong to the collection. */
+  timer?(cx: Context, timer: FiredTimer): boolean;
+}
+
+export function declareCollection(collection: Collection): void {
+  declare(registry.collections, collection, `the collection ${collection.name}`);
+}
+
+/** Returns the prefix of all stored keys of a collection. */
+export function prefixOf(name: string): Bytes {
+  if (typeof name !== "string" || !/^[ -~]{1,64}$/.test(name)) {
+    throw new TypeError(`the name of a collection has 1 to 64 printable ASCII characters, unlike "${name}"`);
+  }
+  return `${name}\0`;
+}
+
+export function codecOf<K>(name: string, type: KeyType<K>): KeyCodec<K> {
+  if (type?.key === undefined) throw new TypeError(`the key of ${name} has a type that cannot be a key`);
+  return type.key;
+}
+
+/** The stored keys of a collection. */
+export interface Keys<K> {
+  readonly name: string;
+  readonly prefix: Bytes;
+  readonly codec: KeyCodec<K>;
+  readonly encode: (key: unknown) => Bytes;
+  readonly decode: (stored: Bytes) => K;
+}
+
+export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
+  const prefix = prefixOf(name);
+  const codec = codecOf(name, type);
+  const shape = type.shape;
+  const decode = (stored: Bytes) => {
+    const reader = { bytes: stored, at: prefix.length };
+    const key = codec.decode(reader);
+    if (key === BAD || reader.at !== stored.length) throw malformedState(name, "a key of another type");
+    return key;
+  };
+  return {
+    name,
+    prefix,
+    codec,
+    encode: (key) => toKeyAs(shape, key, prefix) ?? checkKey(prefix + codec.encode(key)),
+    decode: (stored) => (fromKeyAs(shape, stored, prefix.length) as K | undefined) ?? decode(stored),
+  };
+}
+
+/** The stored values of a collection. */
+export interface Values<V> {
+  /** Reads the value of a stored key. */
+  readonly load: (stored: Bytes) => V | undefined;
+  readonly encode: (value: unknown) => Bytes;
+  readonly decode: (bytes: Bytes) => V;
+}
+
+export function valuesOf<V>(name: string, { read, write, shape }: AnyType<V>): Values<V> {
+  const decode = (bytes: Bytes) => {
+    let json: unknown;
+    try {
+      json = host.fromJson(bytes);
+    } catch (error) {
+      throw error instanceof SyntaxError ? malformedState(name, error.message) : error;
+    }
+    const value = read(json);
+    if (value === BAD) throw malformedState(name, reason());
+    return value;
+  };
+  const encode = (value: unknown) => {
+    const json = write(value);
+    if (json === BAD) throw wrongType(`the value for ${name}`);
+    const bytes = host.toJson(json);
+    if (bytes.length > VALUE_BYTES_MAX) throw valueTooLarge("a value", bytes, VALUE_BYTES_MAX);
+    return bytes;
+  };
+  return {
+    load(stored) {
+      const value = getAs(shape, stored, BAD);
+      return value === BAD ? decode(host.get(stored) as Bytes) : (value as V | undefined);
+    },
+    decode(bytes) {
+      const value = fromJsonAs(shape, bytes, BAD);
+      return value === BAD ? decode(bytes) : (value as V);
+    },
+    encode: (value) => toJsonAs(shape, value, "") ?? encode(value),
+  };
+}
+
+export function checkEmpty(name: string, value: Bytes): void {
+  if (value !== "") throw malformedState(name, "expected no bytes");
+}

@@ -1,0 +1,49 @@
+// Reads stored entries in batches.
+
+import { type Bytes, host } from "../runtime.ts";
+import { after, counts, past } from "./store.ts";
+
+/** Flags of a scan. */
+export const DESCENDING = 1;
+export const KEYS_ONLY = 2;
+
+/** Each batch is twice as large as the previous one, so both short and long reads are cheap. */
+const FIRST_BATCH = 16;
+const LARGEST_BATCH = 256;
+
+export type Entry = [key: Bytes, value: Bytes];
+
+/** Returns a function that reads the next entry in `[start, end)`. It sees the writes between its calls. */
+export function cursor(
+  start: Bytes,
+  end: Bytes,
+  flags = 0,
+  firstBatch = FIRST_BATCH,
+): () => Entry | undefined {
+  let batch: Bytes[] = [];
+  let at = 0;
+  let size = firstBatch;
+  let writes = counts.writes;
+  return () => {
+    if (at === batch.length || writes !== counts.writes) {
+      if (at > 0) {
+        const last = batch[at - 2] as Bytes;
+        if (flags & DESCENDING) end = last;
+        else start = after(last);
+        // A loop that writes would drop most of a larger batch.
+        size = writes === counts.writes ? Math.min(2 * size, LARGEST_BATCH) : 1;
+      }
+      batch = start < end ? host.scan(start, end, flags, size) : [];
+      at = 0;
+      writes = counts.writes;
+      if (batch.length === 0) return undefined;
+    }
+    at += 2;
+    return [batch[at - 2] as Bytes, batch[at - 1] as Bytes];
+  };
+}
+
+/** Returns the first key with this prefix. */
+export function firstKey(prefix: Bytes): Bytes | undefined {
+  return host.scan(prefix, past(prefix), KEYS_ONLY, 1)[0];
+}

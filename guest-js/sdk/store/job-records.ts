@@ -1,0 +1,196 @@
+// The stored form of jobs and their workers. All keys have the prefix of the collection. The totals have only
+// the prefix, and the other keys go on with one byte for their kind.
+
+import { malformedState } from "../errors.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { t } from "../types/t.ts";
+import type { Infer, KeyType, Type } from "../types/type.ts";
+import type { Budget } from "./budget.ts";
+import { checkEmpty, keysOf, prefixOf, type Values, valuesOf } from "./collection.ts";
+import { cursor, firstKey, KEYS_ONLY } from "./cursor.ts";
+import type { Job, JobState, JobTotals } from "./job.ts";
+import type { Span } from "./range.ts";
+import { past, put, remove, valueTooLarge } from "./store.ts";
+
+const JOB_BYTES_MAX = 128 << 10;
+/** The number of lost jobs for each slot, after which a worker without a report gets no more. */
+export const LOST_PER_SLOT_MAX = 3;
+/** In the order in which they are stored. */
+const TOTALS = ["submitted", "waiting", "pausing", "running", "failed", "finished"] as const;
+
+const JOB = "\0";
+const WAITING = "\x01";
+const FAILED = "\x02";
+const WORKER = "\x03";
+const FREE = "\x04";
+
+/** The rest of the keys of each kind. Free workers are ordered by the number of their jobs, and by `since`. */
+const KEYS: Record<string, KeyType<unknown>> = {
+  [JOB]: t.u64(),
+  [WAITING]: t.tuple(t.string(), t.u64()),
+  [FAILED]: t.u64(),
+  [WORKER]: t.uuid(),
+  [FREE]: t.tuple(t.string(), t.u32(), t.u64(), t.uuid()),
+};
+
+/** A session with capabilities. */
+const Worker = t.object({
+  session: t.uuid(),
+  capabilities: t.array(t.string()),
+  slots: t.u32(),
+  jobs: t.array(t.u64()),
+  /** The time at which the worker last got or left a job, in microseconds. */
+  since: t.uint(),
+  /** The number of jobs that the worker has lost since its last report. */
+  lost: t.u32(),
+});
+export type Worker = Infer<typeof Worker>;
+
+const sessionKey = t.uuid().key.encode;
+export const idKey = (id: bigint): Bytes => host.toIntegerKey(id, 8, false);
+/** Decodes the id at the end of a key. */
+export const idOf = (key: Bytes): bigint => BigInt(host.fromIntegerKey(key, key.length - 8, 8, false));
+
+export function isFree({ jobs, slots, lost }: Worker): boolean {
+  return jobs.length < slots && lost < LOST_PER_SLOT_MAX * slots;
+}
+
+export class JobRecords<J> {
+  readonly name: string;
+  readonly prefix: Bytes;
+  readonly workersPrefix: Bytes;
+  readonly values: Values<Job<J>>;
+  private readonly workers: Values<Worker>;
+
+  constructor(name: string, type: Type<Job<J>>) {
+    this.name = name;
+    this.prefix = prefixOf(name);
+    this.workersPrefix = this.prefix + WORKER;
+    this.values = valuesOf(name, type);
+    this.workers = valuesOf(name, Worker);
+  }
+
+  totals(): JobTotals {
+    const bytes = host.get(this.prefix) ?? "\0".repeat(8 * TOTALS.length);
+    if (bytes.length !== 8 * TOTALS.length) throw malformedState(this.name, "expected six numbers");
+    const totals = {} as JobTotals;
+    TOTALS.forEach((name, at) => {
+      totals[name] = Number(host.fromIntegerKey(bytes, 8 * at, 8, false));
+    });
+    return totals;
+  }
+
+  bytesOf(id: bigint): Bytes | undefined {
+    return host.get(this.prefix + JOB + idKey(id));
+  }
+
+  /** `budget` counts the size of the job. */
+  job(id: bigint, budget?: Budget): Job<J> | undefined {
+    const bytes = this.bytesOf(id);
+    budget?.spend(bytes?.length ?? 0);
+    return bytes === undefined ? undefined : this.values.decode(bytes);
+  }
+
+  /** Returns the keys of the jobs with larger ids than `id`, or those of the failed ones. */
+  idsAfter(id: bigint, kind: "all" | "failed"): Span {
+    const prefix = this.prefix + (kind === "all" ? JOB : FAILED);
+    return { prefix: this.prefix, start: past(prefix + idKey(id)), end: past(prefix) };
+  }
+
+  /** Stores a job in a new state. The caller takes it from the waiting ones. */
+  save(job: Job<J>, state: JobState): void {
+    const totals = this.totals();
+    const isNew = job.id > totals.submitted;
+    if (isNew) totals.submitted++;
+    else totals[job.state]--;
+    totals[state]++;
+    job.state = state;
+    const value = this.values.encode(job);
+    if (isNew && value.length > JOB_BYTES_MAX) throw valueTooLarge("a job", value, JOB_BYTES_MAX);
+    this.setTotals(totals);
+    put(this.prefix + JOB + idKey(job.id), value);
+    const listed = this.listKey(job);
+    if (listed) put(listed, "");
+  }
+
+  delete(job: Job<J>, isFinished: boolean): void {
+    const totals = this.totals();
+    totals[job.state]--;
+    if (isFinished) totals.finished++;
+    this.setTotals(totals);
+    remove(this.prefix + JOB + idKey(job.id));
+    const listed = this.listKey(job);
+    if (listed) remove(listed);
+  }
+
+  /** Deletes the oldest failed job, if there are more than `max`. */
+  limitFailed(max: number): void {
+    const totals = this.totals();
+    const oldest = totals.failed > max && firstKey(this.prefix + FAILED);
+    if (!oldest) return;
+    totals.failed--;
+    this.setTotals(totals);
+    remove(oldest);
+    remove(this.prefix + JOB + oldest.slice(-8));
+  }
+
+  /** Returns the key of the oldest job that waits for one of these capabilities. */
+  oldestWaiting(capabilities: string[]): Bytes | undefined {
+    let oldest: Bytes | undefined;
+    for (const capability of capabilities) {
+      const key = firstKey(this.prefix + WAITING + host.toStringKey(capability));
+      if (key && (!oldest || key.slice(-8) < oldest.slice(-8))) oldest = key;
+    }
+    return oldest;
+  }
+
+  /** Returns the free worker with the fewest jobs, other than the session `except`. */
+  freeWorker(capability: string, except: string | null): Bytes | undefined {
+    const prefix = this.prefix + FREE + host.toStringKey(capability);
+    const next = cursor(prefix, past(prefix), KEYS_ONLY, 2);
+    const first = next()?.[0].slice(-16);
+    return except !== null && first === sessionKey(except) ? next()?.[0].slice(-16) : first;
+  }
+
+  worker(session: Bytes): Worker | undefined {
+    return this.workers.load(this.workersPrefix + session);
+  }
+
+  /** Replaces the stored state `old` of a worker. */
+  replaceWorker(session: Bytes, old: Worker | undefined, worker: Worker | undefined): void {
+    for (const key of this.freeKeys(session, old)) remove(key);
+    for (const key of this.freeKeys(session, worker)) put(key, "");
+    if (worker) put(this.workersPrefix + session, this.workers.encode(worker));
+    else remove(this.workersPrefix + session);
+  }
+
+  checkEntry(key: Bytes, value: Bytes): void {
+    const kind = key.charAt(this.prefix.length);
+    if (kind === "") {
+      this.totals();
+      return;
+    }
+    const rest = KEYS[kind];
+    if (!rest) throw malformedState(this.name, "a key of another type");
+    keysOf(this.name, rest).decode(this.prefix + key.slice(this.prefix.length + 1));
+    if (kind === JOB) this.values.decode(value);
+    else if (kind === WORKER) this.workers.decode(value);
+    else checkEmpty(this.name, value);
+  }
+
+  private setTotals(totals: JobTotals): void {
+    put(this.prefix, TOTALS.map((name) => host.toIntegerKey(totals[name], 8, false)).join(""));
+  }
+
+  /** Returns the key of a job in the list of the waiting or of the failed ones. */
+  private listKey({ id, state, capability }: Job<J>): Bytes | undefined {
+    if (state === "waiting") return this.prefix + WAITING + host.toStringKey(capability) + idKey(id);
+    return state === "failed" ? this.prefix + FAILED + idKey(id) : undefined;
+  }
+
+  private freeKeys(session: Bytes, worker: Worker | undefined): Bytes[] {
+    if (!worker || !isFree(worker)) return [];
+    const order = host.toIntegerKey(worker.jobs.length, 4, false) + host.toIntegerKey(worker.since, 8, false);
+    return worker.capabilities.map((it) => this.prefix + FREE + host.toStringKey(it) + order + session);
+  }
+}

@@ -1,0 +1,61 @@
+// The functions that maps, sets and tables share.
+
+import type { Context, ReadContext } from "../context.ts";
+import { type Bytes, host } from "../runtime.ts";
+import type { KeyType } from "../types/type.ts";
+import { type Budget, visit } from "./budget.ts";
+import { type Keys, keysOf, prefixOf } from "./collection.ts";
+import { KEYS_ONLY } from "./cursor.ts";
+import { convert, type Pass } from "./migration.ts";
+import { type Bounds, clamped, Range, type Span, spanOf } from "./range.ts";
+import { checkKey, put, remove, removeRange } from "./store.ts";
+
+export abstract class Keyed<K> {
+  readonly name: string;
+  protected readonly storedKeys: Keys<K>;
+
+  constructor(name: string, key: KeyType<K>) {
+    this.name = name;
+    this.storedKeys = keysOf(name, key);
+  }
+
+  has(_cx: ReadContext, key: K): boolean {
+    return host.has(this.storedKeys.encode(key));
+  }
+
+  /** Returns the keys in order, without reading values. */
+  keys(_cx: ReadContext, bounds?: Bounds<K>): Range<K> {
+    return new Range(this.span(bounds), KEYS_ONLY, this.storedKeys.decode);
+  }
+
+  /** Deletes the first `limit` entries within the bounds, at most 10,000, and returns their number. */
+  deleteRange(_cx: Context, bounds: Bounds<K>, limit: number): number {
+    const { start, end } = this.span(bounds);
+    return removeRange(start, end, clamped(limit, 0));
+  }
+
+  /** In a migration: moves all entries from the collection that another version called `oldName`. */
+  renameFrom(_cx: Context, oldName: string): void {
+    const [old, prefix] = [prefixOf(oldName), this.storedKeys.prefix];
+    if (old === prefix) return;
+    this.convert(old, (key, value) => {
+      put(checkKey(prefix + key.slice(old.length)), value);
+      remove(key);
+    });
+  }
+
+  /** Calls `each` for the stored entries with this prefix, in the steps of a migration. */
+  protected convert(prefix: Bytes, each: (key: Bytes, value: Bytes, budget: Budget) => void): void {
+    const pass: Pass = (from, budget) =>
+      visit(prefix, from, budget, (key, value) => each(key, value, budget));
+    convert(this.name, [pass, ...this.passesAfterConversion()]);
+  }
+
+  protected passesAfterConversion(): Pass[] {
+    return [];
+  }
+
+  protected span(bounds: Bounds<K> | undefined): Span {
+    return spanOf(this.storedKeys.prefix, this.storedKeys.codec, bounds);
+  }
+}

@@ -1,0 +1,97 @@
+// An ordered map of keys to values.
+
+import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
+import type { AnyType, KeyType } from "../types/type.ts";
+import { declareCollection, type Values, valuesOf } from "./collection.ts";
+import { Keyed } from "./keyed.ts";
+import { type Bounds, Range } from "./range.ts";
+import { put, remove } from "./store.ts";
+
+/** A value that you get is a copy. To change it, `set` it again. */
+export class StoredMap<K, V> extends Keyed<K> {
+  protected readonly storedValues: Values<V>;
+
+  constructor(name: string, key: KeyType<K>, value: AnyType<V>) {
+    super(name, key);
+    this.storedValues = valuesOf(name, value);
+  }
+
+  get(_cx: ReadContext, key: K): V | undefined {
+    return this.storedValues.load(this.storedKeys.encode(key));
+  }
+
+  set(_cx: Context, key: K, value: V): void {
+    put(this.storedKeys.encode(key), this.storedValues.encode(value));
+  }
+
+  delete(_cx: Context, key: K): void {
+    remove(this.storedKeys.encode(key));
+  }
+
+  /** Replaces a value by the result of `change`, and returns that. Does nothing if there is no such key. */
+  update(cx: Context, key: K, change: (value: V) => V): V | undefined {
+    const old = this.get(cx, key);
+    if (old === undefined) return undefined;
+    const value = change(old);
+    this.set(cx, key, value);
+    return value;
+  }
+
+  /** Returns keys and values, in the order of the keys. */
+  entries(_cx: ReadContext, bounds?: Bounds<K>): Range<[K, V]> {
+    const { storedKeys, storedValues } = this;
+    return new Range<[K, V]>(this.span(bounds), 0, (key, value) => [
+      storedKeys.decode(key),
+      storedValues.decode(value),
+    ]);
+  }
+
+  /** Returns the values, in the order of their keys. */
+  values(_cx: ReadContext, bounds?: Bounds<K>): Range<V> {
+    return new Range(this.span(bounds), 0, (_, value) => this.storedValues.decode(value));
+  }
+
+  /**
+   * In a migration: converts all values that another version stored with the type `old`.
+   *
+   * Call this before all other changes, and do not catch its exception. Much data takes several steps, and
+   * each step calls the migration again. The code after the last conversion runs only once.
+   */
+  migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W, key: K) => V): void {
+    const oldValues = valuesOf(this.name, old);
+    this.convert(this.storedKeys.prefix, (key, value, budget) => {
+      const bytes = this.storedValues.encode(
+        synchronous(toNew(oldValues.decode(value), this.storedKeys.decode(key))),
+      );
+      budget.spend(bytes.length);
+      put(key, bytes);
+    });
+  }
+
+  /** In a migration: calls `each` for all entries, which may change any collection. The rules of `migrate` apply. */
+  migrateEach(_cx: Context, each: (value: V, key: K) => Ignored): void {
+    this.convert(this.storedKeys.prefix, (key, value, budget) => {
+      budget.spend(0);
+      synchronous(each(this.storedValues.decode(value), this.storedKeys.decode(key)));
+    });
+  }
+}
+
+class DeclaredMap<K, V> extends StoredMap<K, V> {
+  constructor(name: string, key: KeyType<K>, value: AnyType<V>) {
+    super(name, key, value);
+    declareCollection({
+      name,
+      indexes: [],
+      checkEntry: (stored, bytes) => {
+        this.storedKeys.decode(stored);
+        this.storedValues.decode(bytes);
+      },
+    });
+  }
+}
+
+/** Declares an ordered map of keys to values. */
+export function map<K, V>(name: string, key: KeyType<K>, value: AnyType<V>): StoredMap<K, V> {
+  return new DeclaredMap(name, key, value);
+}

@@ -1,0 +1,174 @@
+// A part of a collection, in order. It is read as far as it is used.
+
+import { fromHex, toHex } from "../bytes.ts";
+import { malformedPayload } from "../errors.ts";
+import type { Bytes } from "../runtime.ts";
+import type { Page } from "../types/t.ts";
+import type { KeyCodec } from "../types/type.ts";
+import { cursor, DESCENDING, type Entry } from "./cursor.ts";
+import { after, checkKey, KEY_BYTES_MAX, past, SCAN_KEYS_MAX } from "./store.ts";
+
+/** A page ends after the entry that reaches this number of bytes, so that it fits into an answer. */
+const PAGE_BYTES = 256 << 10;
+const SKIPPED: unique symbol = Symbol("skipped");
+
+type Prefix<K> = K extends string
+  ? string
+  : K extends Uint8Array
+    ? K
+    : K extends [...infer Start, unknown]
+      ? Readonly<K> | Prefix<Start>
+      : never;
+
+/** Selects keys. A key must meet all bounds that are given. */
+export interface Bounds<K> {
+  eq?: K;
+  /** The first items of a tuple, or the start of a string. */
+  prefix?: Prefix<K>;
+  gt?: K | undefined;
+  gte?: K | undefined;
+  lt?: K | undefined;
+  lte?: K | undefined;
+}
+
+/** The stored keys in `[start, end)`, which all begin with `prefix`. */
+export interface Span {
+  readonly prefix: Bytes;
+  readonly start: Bytes;
+  readonly end: Bytes;
+}
+
+/** In an index, more bytes follow the encoded key. */
+export function spanOf<K>(prefix: Bytes, codec: KeyCodec<K>, bounds: Bounds<K> = {}): Span {
+  let start = prefix;
+  let end = past(prefix);
+  if (typeof bounds !== "object") throw new TypeError("expected bounds such as { eq: key }");
+  for (const [kind, value] of Object.entries(bounds)) {
+    const isExact = kind === "eq" || kind === "prefix";
+    if (!isExact && !["gt", "gte", "lt", "lte"].includes(kind))
+      throw new TypeError(`there is no bound ${kind}`);
+    // An `eq` that is undefined by mistake must not select everything.
+    if (value === undefined && !isExact) continue;
+    const encode = kind === "prefix" ? codec.encodePrefix : codec.encode;
+    if (!encode) throw new TypeError("only tuples, strings and bytes have a prefix");
+    const key = checkKey(prefix + encode(value));
+    const lower = kind === "gt" ? past(key) : isExact || kind === "gte" ? key : start;
+    const upper = kind === "lt" ? key : isExact || kind === "lte" ? past(key) : end;
+    if (lower > start) start = lower;
+    if (upper < end) end = upper;
+  }
+  return { prefix, start, end };
+}
+
+/** Returns `limit` within the number of keys that one scan visits. */
+export function clamped(limit: number, min: number): number {
+  if (typeof limit !== "number" || Number.isNaN(limit))
+    throw new TypeError(`the limit ${limit} is no number`);
+  return Math.max(min, Math.min(Math.floor(limit), SCAN_KEYS_MAX));
+}
+
+/** Each item that is read costs fuel, so limit a long range with `take` or `page`. */
+export class Range<T> implements Iterable<T> {
+  private readonly span: Span;
+  private readonly flags: number;
+  private readonly decode: (key: Bytes, value: Bytes) => T | typeof SKIPPED;
+  /** Finds the row for the entry of an index. */
+  private readonly rowOf: ((key: Bytes) => Entry) | undefined;
+
+  constructor(span: Span, flags: number, decode: Range<T>["decode"], rowOf?: (key: Bytes) => Entry) {
+    this.span = span;
+    this.flags = flags;
+    this.decode = decode;
+    this.rowOf = rowOf;
+  }
+
+  /** Starts with the largest key. */
+  descending(): Range<T> {
+    return new Range(this.span, this.flags | DESCENDING, this.decode, this.rowOf);
+  }
+
+  map<U>(convert: (item: T) => U): Range<U> {
+    return this.converted(convert);
+  }
+
+  /** Skipped items are read too. An index is cheaper. */
+  filter(keep: (item: T) => boolean): Range<T> {
+    return this.converted<T>((item) => (keep(item) ? item : SKIPPED));
+  }
+
+  first(): T | undefined {
+    return this.take(1)[0];
+  }
+
+  take(count: number): T[] {
+    const items: T[] = [];
+    const next = cursor(this.span.start, this.span.end, this.flags, Math.min(clamped(count, 1), 64));
+    while (items.length < count) {
+      const entry = next();
+      if (!entry) break;
+      const item = this.itemOf(entry);
+      if (item !== SKIPPED) items.push(item);
+    }
+    return items;
+  }
+
+  toArray(): T[] {
+    return this.take(Number.POSITIVE_INFINITY);
+  }
+
+  *[Symbol.iterator](): Iterator<T> {
+    const next = cursor(this.span.start, this.span.end, this.flags);
+    for (let entry = next(); entry; entry = next()) {
+      const item = this.itemOf(entry);
+      if (item !== SKIPPED) yield item;
+    }
+  }
+
+  /**
+   * Returns the items behind the cursor `previous`, which is `next` of the previous page. A page has `limit`
+   * items, from 1 to 10,000, but ends after 256 KiB were read. So only `next` tells whether there is more.
+   */
+  page(previous: string | null | undefined, limit: number): Page<T> {
+    const length = clamped(limit, 1);
+    const { prefix, start, end } = previous ? this.behind(previous) : this.span;
+    const next = cursor(start, end, this.flags, Math.min(length + 1, 64));
+    const items: T[] = [];
+    let bytes = 0;
+    let last = "";
+    for (let entry = next(); entry; entry = next()) {
+      if (items.length === length || bytes >= PAGE_BYTES)
+        return { items, next: toHex(last.slice(prefix.length)) };
+      last = entry[0];
+      const row = this.rowOf ? this.rowOf(last) : entry;
+      const item = this.decode(row[0], row[1]);
+      if (item !== SKIPPED) items.push(item);
+      bytes += last.length + row[1].length;
+    }
+    return { items, next: null };
+  }
+
+  /** A client can send any cursor, so the span never grows. */
+  private behind(previous: string): Span {
+    const { prefix, start, end } = this.span;
+    const length = prefix.length + previous.length / 2;
+    if (!Number.isInteger(length) || length > KEY_BYTES_MAX || /[^0-9a-f]/i.test(previous)) {
+      throw malformedPayload("cursor", "expected `next` of a page");
+    }
+    const last = prefix + fromHex(previous);
+    if (this.flags & DESCENDING) return last < end ? { prefix, start, end: last } : this.span;
+    return last < start ? this.span : { prefix, start: after(last), end };
+  }
+
+  private itemOf(entry: Entry): T | typeof SKIPPED {
+    const row = this.rowOf ? this.rowOf(entry[0]) : entry;
+    return this.decode(row[0], row[1]);
+  }
+
+  private converted<U>(convert: (item: T) => U | typeof SKIPPED): Range<U> {
+    const decode = (key: Bytes, value: Bytes) => {
+      const item = this.decode(key, value);
+      return item === SKIPPED ? SKIPPED : convert(item);
+    };
+    return new Range<U>(this.span, this.flags, decode, this.rowOf);
+  }
+}

@@ -1,0 +1,43 @@
+// An ordered set of keys.
+
+import type { Context } from "../context.ts";
+import { host } from "../runtime.ts";
+import type { KeyType } from "../types/type.ts";
+import { checkEmpty, declareCollection } from "./collection.ts";
+import { Keyed } from "./keyed.ts";
+import { put, remove } from "./store.ts";
+
+export class StoredSet<K> extends Keyed<K> {
+  constructor(name: string, key: KeyType<K>) {
+    super(name, key);
+    declareCollection({
+      name,
+      indexes: [],
+      checkEntry: (stored, value) => {
+        this.storedKeys.decode(stored);
+        checkEmpty(name, value);
+      },
+    });
+  }
+
+  /** Returns false if the set has the key already. */
+  add(_cx: Context, key: K): boolean {
+    const stored = this.storedKeys.encode(key);
+    if (host.has(stored)) return false;
+    put(stored, "");
+    return true;
+  }
+
+  /** Returns false if the set does not have the key. */
+  delete(_cx: Context, key: K): boolean {
+    const stored = this.storedKeys.encode(key);
+    if (!host.has(stored)) return false;
+    remove(stored);
+    return true;
+  }
+}
+
+/** Declares an ordered set of keys. */
+export function set<K>(name: string, key: KeyType<K>): StoredSet<K> {
+  return new StoredSet(name, key);
+}

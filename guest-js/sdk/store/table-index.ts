@@ -1,0 +1,111 @@
+// An index of a table. Its stored keys consist of a field and the key of a row, and have no values.
+
+import type { ReadContext } from "../context.ts";
+import { malformedState, Refusal } from "../errors.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { BAD } from "../types/mismatch.ts";
+import type { Shape } from "../types/shape.ts";
+import type { KeyCodec, KeyType } from "../types/type.ts";
+import { codecOf, type Keys, prefixOf, type Values } from "./collection.ts";
+import { type Entry, firstKey, KEYS_ONLY } from "./cursor.ts";
+import { type Bounds, Range, spanOf } from "./range.ts";
+
+/** An index as its table sees it. */
+export class StoredIndex<F, K, V> {
+  readonly name: string;
+  readonly prefix: Bytes;
+  readonly isUnique: boolean;
+  readonly codec: KeyCodec<F>;
+  private readonly shape: Shape;
+  private readonly field: (row: V) => F | null | undefined;
+  private readonly rowKeys: Keys<K>;
+
+  constructor(
+    name: string,
+    type: KeyType<F>,
+    field: StoredIndex<F, K, V>["field"],
+    isUnique: boolean,
+    rowKeys: Keys<K>,
+  ) {
+    this.name = name;
+    this.prefix = prefixOf(name);
+    this.isUnique = isUnique;
+    this.codec = codecOf(name, type);
+    this.shape = type.shape;
+    this.field = field;
+    this.rowKeys = rowKeys;
+  }
+
+  /** Returns the entry for the row with this stored key, if the row belongs in the index. */
+  entryOf(rowKey: Bytes, row: V): Bytes | undefined {
+    const field = this.field(row);
+    if (field === undefined || field === null) return undefined;
+    const start = host.toKeyAs(this.shape, field, this.prefix) ?? this.prefix + this.codec.encode(field);
+    return start + rowKey.slice(this.rowKeys.prefix.length);
+  }
+
+  /** Returns the stored key of the row of an entry, unless the field has another type. */
+  rowKeyOf(entry: Bytes): Bytes | undefined {
+    const reader = { bytes: entry, at: this.prefix.length };
+    return this.codec.decode(reader) === BAD ? undefined : this.rowKeys.prefix + entry.slice(reader.at);
+  }
+
+  /** Throws if the index is unique, and another row has the same field. */
+  checkUnique(entry: Bytes, rowKey: Bytes): void {
+    if (!this.isUnique) return;
+    const found = firstKey(entry.slice(0, entry.length - rowKey.length + this.rowKeys.prefix.length));
+    if (found !== undefined && found !== entry) {
+      throw new Refusal(Refusal.NOT_UNIQUE, `another entry has the same field in ${this.name}`);
+    }
+  }
+}
+
+/** Finds the rows of a table by a field `F`. They come in the order of their fields, and then of their keys. */
+export class Index<F, K, V> {
+  private readonly stored: StoredIndex<F, K, V>;
+  private readonly rowKeys: Keys<K>;
+  private readonly rowValues: Values<V>;
+
+  constructor(stored: StoredIndex<F, K, V>, rowKeys: Keys<K>, rowValues: Values<V>) {
+    this.stored = stored;
+    this.rowKeys = rowKeys;
+    this.rowValues = rowValues;
+  }
+
+  /** Returns the key and the value of the first row with this field. */
+  find(cx: ReadContext, field: F): [K, V] | undefined {
+    return this.entries(cx, { eq: field }).first();
+  }
+
+  /** Returns the keys and values of the rows whose fields are within the bounds. */
+  entries(_cx: ReadContext, bounds?: Bounds<F>): Range<[K, V]> {
+    return this.rows<[K, V]>(bounds, (key, value) => [
+      this.rowKeys.decode(key),
+      this.rowValues.decode(value),
+    ]);
+  }
+
+  values(_cx: ReadContext, bounds?: Bounds<F>): Range<V> {
+    return this.rows(bounds, (_, value) => this.rowValues.decode(value));
+  }
+
+  /** Returns the keys of the rows, without reading the rows. */
+  keys(_cx: ReadContext, bounds?: Bounds<F>): Range<K> {
+    const span = spanOf(this.stored.prefix, this.stored.codec, bounds);
+    return new Range(span, KEYS_ONLY, (entry) =>
+      this.rowKeys.decode(this.stored.rowKeyOf(entry) ?? this.stale()),
+    );
+  }
+
+  private rows<T>(bounds: Bounds<F> | undefined, decode: (key: Bytes, value: Bytes) => T): Range<T> {
+    const rowOf = (entry: Bytes): Entry => {
+      const key = this.stored.rowKeyOf(entry) ?? this.stale();
+      return [key, host.get(key) ?? this.stale()];
+    };
+    return new Range(spanOf(this.stored.prefix, this.stored.codec, bounds), KEYS_ONLY, decode, rowOf);
+  }
+
+  private stale(): never {
+    throw malformedState(this.stored.name, "an entry has no row");
+  }
+}

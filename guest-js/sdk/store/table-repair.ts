@@ -1,0 +1,194 @@
+// Makes the indexes of a table match its rows, when the module replaces another version.
+
+import { percentEncoded } from "../bytes.ts";
+import type { Context } from "../context.ts";
+import { malformedState, Refusal, refusalOf } from "../errors.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { Budget, STEP_BYTES, visit } from "./budget.ts";
+import { type Collection, checkEmpty, type FiredTimer, type Keys, type Values } from "./collection.ts";
+import { cursor, DESCENDING } from "./cursor.ts";
+import { checkKey, KEY_BYTES_MAX, past, put, remove, setTimer } from "./store.ts";
+import type { StoredIndex } from "./table-index.ts";
+
+/** A table is large if its rows exceed this budget: 4,096 rows or 1 MiB at most. */
+const SMALL_TABLE_BYTES = 1 << 20;
+/** The sample from each end of a large table, and of each index: at most 128 entries. */
+const SAMPLE_BYTES = 32 << 10;
+/** The time that commands have for themselves between two timers that compare a large table. */
+const PAUSE_MICROS = 10_000;
+
+export class TableRepair<K, V> implements Collection {
+  readonly name: string;
+  readonly indexes: StoredIndex<unknown, K, V>[];
+  private readonly keys: Keys<K>;
+  private readonly values: Values<V>;
+  /** The payload of this timer is the next stored key. */
+  private readonly timerKey: Bytes;
+
+  constructor(keys: Keys<K>, values: Values<V>, indexes: StoredIndex<unknown, K, V>[]) {
+    this.name = keys.name;
+    this.indexes = indexes;
+    this.keys = keys;
+    this.values = values;
+    this.timerKey = `\0repair\0${keys.name}`;
+  }
+
+  checkEntry(key: Bytes, value: Bytes): void {
+    const index = this.indexOf(key);
+    if (!index) {
+      this.keys.decode(key);
+      this.values.decode(value);
+      return;
+    }
+    const rowKey = index.rowKeyOf(key);
+    if (rowKey === undefined) throw malformedState(index.name, "a key of another type");
+    this.keys.decode(rowKey);
+    checkEmpty(index.name, value);
+  }
+
+  checkIndexes(key: Bytes, value: Bytes, budget: Budget): void {
+    const index = this.wrongIndex(key, value, budget);
+    if (!index) return;
+    const advice = "give the index a new name, or call migrate on the table in a new state version";
+    throw new Refusal(Refusal.MALFORMED_STATE, `the index ${index.name} does not match its table: ${advice}`);
+  }
+
+  /**
+   * Only a changed function can make an index wrong that the previous version has kept, and only a comparison
+   * of all rows can tell. Commands must not wait for that at each deployment. So for a large table with
+   * matching samples, a timer compares the rows afterwards.
+   */
+  prepare(wasKept: boolean, from: Bytes, budget: Budget): Bytes | undefined {
+    return wasKept && from === "" && this.isLarge() && this.samplesMatch()
+      ? undefined
+      : this.run(from, budget);
+  }
+
+  activate(wasKept: boolean): void {
+    if (wasKept && this.isLarge()) setTimer(this.timerKey, host.time() + PAUSE_MICROS);
+  }
+
+  timer(_cx: Context, { key, payload }: FiredTimer): boolean {
+    if (key !== this.timerKey) return false;
+    const refusal = refusalOf(() => {
+      const next = this.run(payload, new Budget(STEP_BYTES));
+      if (next !== undefined) setTimer(key, host.time() + PAUSE_MICROS, next);
+    });
+    if (!refusal) return true;
+    console.error(refusal.message);
+    throw refusal;
+  }
+
+  /** Repairs the indexes from the stored key `from` on. Returns the key at which to continue. */
+  run(from: Bytes, budget: Budget): Bytes | undefined {
+    if (this.indexes.length === 0) return undefined;
+    const first = this.prefixes().findIndex((prefix) => from.startsWith(prefix));
+    // Stale entries go first, because they would make a field look taken.
+    for (const index of this.indexes.slice(Math.max(first, 0))) {
+      const next = visit(index.prefix, from, budget, (entry, value) => {
+        if (value !== "") {
+          const message = `the index ${index.name} has the name of another collection: rename the index`;
+          throw new Refusal(Refusal.MALFORMED_STATE, message);
+        }
+        if (this.isStale(index, entry, budget)) remove(entry);
+      });
+      if (next !== undefined) return next;
+    }
+    return visit(this.keys.prefix, from, budget, (key, value) => {
+      for (const [index, entry] of this.entriesOf(key, value)) {
+        budget.spend(entry.length);
+        this.fill(index, entry, key);
+      }
+    });
+  }
+
+  private fill(index: StoredIndex<unknown, K, V>, entry: Bytes, key: Bytes): void {
+    const refusal = refusalOf(() => index.checkUnique(checkKey(entry), key));
+    if (refusal) {
+      const cause =
+        refusal.code === Refusal.NOT_UNIQUE
+          ? "two rows have the same field"
+          : "the field of a row is too long";
+      // Operators see only the first 200 characters, so the key comes last.
+      const row = percentEncoded(key.slice(this.keys.prefix.length));
+      throw new Refusal(
+        refusal.code,
+        `cannot fill the index ${index.name}: ${cause}. Change the index, or first the row ${row}`,
+      );
+    }
+    if (!host.has(entry)) put(entry, "");
+  }
+
+  private isLarge(): boolean {
+    if (this.indexes.length === 0) return false;
+    const budget = new Budget(SMALL_TABLE_BYTES);
+    visit(this.keys.prefix, "", budget, () => {});
+    return budget.isSpent;
+  }
+
+  /** Returns true if the first and last entries of the table and of its indexes match. */
+  private samplesMatch(): boolean {
+    for (const prefix of this.prefixes()) {
+      for (const flags of [0, DESCENDING]) {
+        const next = cursor(prefix, past(prefix), flags);
+        const budget = new Budget(SAMPLE_BYTES);
+        for (let entry = next(); entry && !budget.isSpent; entry = next()) {
+          budget.spend(entry[0].length + entry[1].length);
+          if (this.wrongIndex(entry[0], entry[1], budget)) return false;
+        }
+      }
+    }
+    return true;
+  }
+
+  private prefixes(): Bytes[] {
+    return [...this.indexes.map((index) => index.prefix), this.keys.prefix];
+  }
+
+  private indexOf(key: Bytes) {
+    return this.indexes.find((index) => key.startsWith(index.prefix));
+  }
+
+  /** Returns the index that lacks an entry for this stored row, or in which this entry is stale. */
+  private wrongIndex(key: Bytes, value: Bytes, budget: Budget) {
+    const index = this.indexOf(key);
+    if (index) return this.isStale(index, key, budget) ? index : undefined;
+    if (this.indexes.length === 0) return undefined;
+    return this.entriesOf(key, value).find(
+      ([, entry]) => entry.length > KEY_BYTES_MAX || !host.has(entry),
+    )?.[0];
+  }
+
+  /**
+   * Returns the entries that the indexes must have for a stored row. A row that cannot be decoded has none,
+   * and the check of the data reports it. An error here would prevent a rollback in an emergency.
+   */
+  private entriesOf(key: Bytes, value: Bytes): [StoredIndex<unknown, K, V>, Bytes][] {
+    const row = refusalOf(() => this.keys.decode(key)) ? undefined : this.decoded(value);
+    const entries: [StoredIndex<unknown, K, V>, Bytes][] = [];
+    for (const index of this.indexes) {
+      const entry = row === undefined ? undefined : index.entryOf(key, row);
+      if (entry !== undefined) entries.push([index, entry]);
+    }
+    return entries;
+  }
+
+  /** Returns true if no row has this entry. A row that cannot be decoded keeps its entries. */
+  private isStale(index: StoredIndex<unknown, K, V>, entry: Bytes, budget: Budget): boolean {
+    const key = index.rowKeyOf(entry);
+    const value = key === undefined || key.length > KEY_BYTES_MAX ? undefined : host.get(key);
+    if (key === undefined || value === undefined) return true;
+    budget.spend(value.length);
+    const row = this.decoded(value);
+    return row !== undefined && index.entryOf(key, row) !== entry;
+  }
+
+  private decoded(value: Bytes): V | undefined {
+    try {
+      return this.values.decode(value);
+    } catch (error) {
+      if (error instanceof Refusal) return undefined;
+      throw error;
+    }
+  }
+}

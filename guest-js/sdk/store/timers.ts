@@ -1,0 +1,79 @@
+// Timers with typed keys.
+
+import { percentEncoded } from "../bytes.ts";
+import { type Context, type Ignored, synchronous } from "../context.ts";
+import { malformedState } from "../errors.ts";
+import { declare, registry } from "../registry.ts";
+import { host } from "../runtime.ts";
+import { BAD, wrongType } from "../types/mismatch.ts";
+import { toMicros } from "../types/numbers.ts";
+import type { KeyType } from "../types/type.ts";
+import { type FiredTimer, type Keys, keysOf } from "./collection.ts";
+import { cancelTimer, setTimer } from "./store.ts";
+
+function micros(millis: number, what: string): number | bigint {
+  const converted = toMicros(millis);
+  if (converted === BAD) throw wrongType(what);
+  return converted;
+}
+
+/** The name and an encoded key have at most 255 bytes together. Otherwise the operation traps. */
+export class Timers<K> {
+  readonly name: string;
+  private readonly keys: Keys<K>;
+  private readonly handler: (cx: Context, key: never) => Ignored;
+
+  constructor(name: string, key: KeyType<K>, handler: (cx: Context, key: K) => Ignored) {
+    this.name = name;
+    this.keys = keysOf(name, key);
+    this.handler = handler;
+  }
+
+  /** Sets a timer for the time `due`, such as `cx.time + 60_000`. Replaces the timer with the same key. */
+  set(_cx: Context, key: K, due: number): void {
+    setTimer(this.keys.encode(key), micros(due, "the time of the timer"));
+  }
+
+  /** Sets a timer that fires after each `interval` milliseconds. It fires only once for all missed intervals. */
+  repeat(_cx: Context, key: K, interval: number): void {
+    const pause = BigInt(micros(interval, "the interval")) || 1n;
+    setTimer(this.keys.encode(key), BigInt(host.time()) + pause, host.toIntegerKey(pause, 8, false));
+  }
+
+  cancel(_cx: Context, key: K): void {
+    cancelTimer(this.keys.encode(key));
+  }
+
+  /** Calls the handler, and sets a repeating timer again. Returns false for a timer of another kind. */
+  static fire(timers: Timers<unknown>, cx: Context, { due, key, payload }: FiredTimer): boolean {
+    if (!key.startsWith(timers.keys.prefix)) return false;
+    if (payload !== "") {
+      if (payload.length !== 8) throw malformedState(timers.name, "a timer of another kind");
+      const interval = BigInt(host.fromIntegerKey(payload, 0, 8, false)) || 1n;
+      const missed = BigInt(Math.max(host.time() - due, 0)) / interval;
+      setTimer(key, BigInt(due) + interval * (missed + 1n), payload);
+    }
+    synchronous(timers.handler(cx, timers.keys.decode(key) as never));
+    return true;
+  }
+}
+
+/**
+ * Declares timers. `handler` runs with the key of each timer that is due. After an exception, it runs again
+ * after 1 s, 2 s, 4 s and so on, then every minute.
+ */
+export function timers<K>(
+  name: string,
+  key: KeyType<K>,
+  handler: (cx: Context, key: K) => Ignored,
+): Timers<K> {
+  return declare(registry.timers, new Timers(name, key, handler), `the timers ${name}`);
+}
+
+export function fireTimer(cx: Context, timer: FiredTimer): void {
+  if (registry.collections.some((collection) => collection.timer?.(cx, timer))) return;
+  if (registry.timers.some((declared) => Timers.fire(declared, cx, timer))) return;
+  // An earlier version of the module may have set it.
+  const name = percentEncoded(timer.key.split("\0", 1)[0] ?? "");
+  console.warn(`a timer of "${name}" fired, but the module declares no such timers`);
+}

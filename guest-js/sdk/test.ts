@@ -1,0 +1,234 @@
+// Tests a module in the simulator, which has the state machine and the engine of a node, and virtual time.
+// Every operation runs twice, so a result that depends on a top-level variable fails the test.
+
+import { dirname, join, resolve } from "node:path";
+import { fromHex } from "./bytes.ts";
+import { Calls } from "./calls.ts";
+import type { ModuleFunction } from "./functions.ts";
+import type { Commands, Module, Queries } from "./module.ts";
+import type { Requests } from "./requests.ts";
+import { failureOf, SimulationError } from "./test/failures.ts";
+import { parse, stringify } from "./test/json.ts";
+import { environment, type LogLine, send } from "./test/process.ts";
+import type { Json } from "./types/containers.ts";
+import { BAD, reason } from "./types/mismatch.ts";
+import { isObject } from "./types/object.ts";
+import type { AnyType } from "./types/type.ts";
+
+export { SimulationError, Trap } from "./test/failures.ts";
+export type { LogLine };
+
+type Methods<Functions> = {
+  readonly [Name in keyof Functions]: Functions[Name] extends ModuleFunction<string, infer I, infer R>
+    ? (...args: Record<never, never> extends I ? [args?: I] : [args: I]) => Promise<R>
+    : never;
+};
+
+export interface ModuleOptions {
+  /** The name of a module in tests/modules/, or the path of a `.wasm` file. By default, the project's module. */
+  module?: string;
+  /** The argument of `init`, or of the migration. */
+  argument?: string;
+}
+
+export interface SimulationOptions extends ModuleOptions {
+  /** Decides the random numbers and the ids of sessions. */
+  seed?: number;
+  /** The time at the start, in milliseconds since 1970. */
+  time?: number;
+}
+
+/** One simulated cluster. It stays the same at an upgrade. */
+interface Cluster {
+  readonly id: number;
+  time: number;
+  fuel: number;
+  readonly logs: LogLine[];
+}
+
+interface Sender {
+  session?: string;
+  user?: { id: string; claims: Record<string, Json> };
+}
+
+let clusters = 0;
+
+function pathOf({ module }: ModuleOptions): string {
+  const main = environment("QUORATE_MODULE");
+  if (module === undefined) return main;
+  return module.endsWith(".wasm") ? resolve(module) : join(dirname(main), "tests", `${module}.wasm`);
+}
+
+function decode(type: AnyType, json: unknown): unknown {
+  const value = type.read(json);
+  if (value === BAD) throw new SimulationError(`the compiled module is not the imported one: ${reason()}`);
+  // Records get a prototype, so that `assert.deepEqual` can compare them with literals.
+  return structuredClone(value);
+}
+
+/** Sends commands and queries. A failure is the module's `Refusal`, a `Trap` or a `SimulationError`. */
+export class Client<C extends Commands, Q extends Queries> {
+  /** The commands of the module. */
+  readonly call: Methods<C>;
+  /** The queries of the module. */
+  readonly query: Methods<Q>;
+  protected readonly module: Module<C, Q>;
+  protected readonly cluster: Cluster;
+  private readonly sender: Sender;
+
+  constructor(module: Module<C, Q>, cluster: Cluster, sender: Sender) {
+    this.module = module;
+    this.cluster = cluster;
+    this.sender = sender;
+    this.call = this.methods("call", new Calls("command", module.commands)) as Methods<C>;
+    this.query = this.methods("query", new Calls("query", module.queries)) as Methods<Q>;
+  }
+
+  /** Sends JSON as it is, and returns the JSON of the result. */
+  async send(step: "call" | "query", payload: string): Promise<string> {
+    return (await this.step({ step, payload, ...this.sender })) as string;
+  }
+
+  protected async step(step: object): Promise<unknown> {
+    const answer = await send({ sim: this.cluster.id, ...step });
+    this.cluster.time = answer.time / 1000;
+    this.cluster.fuel = answer.fuel;
+    this.cluster.logs.push(...answer.logs);
+    const failure = failureOf(this.module, answer, this.sender.user !== undefined);
+    if (failure) throw failure;
+    return answer.ok;
+  }
+
+  private methods(step: "call" | "query", calls: Calls): unknown {
+    const methods = [...calls.functions].map(([key, callee]) => {
+      const method = async (given: unknown) => {
+        const args = callee.form === "value" ? given : (given ?? {});
+        const result = await this.send(step, stringify(calls.encode([callee, args])));
+        return decode(callee.returns, parse(result));
+      };
+      return [key, method];
+    });
+    return Object.fromEntries(methods);
+  }
+}
+
+/** A client with a session, such as a worker. */
+export class Session<C extends Commands, Q extends Queries> extends Client<C, Q> {
+  /** The same as `cx.session` in the module. */
+  readonly id: string;
+  private readonly session: string;
+  /** The numbers of the requests that `receive` has returned. */
+  private readonly received = new Set<number>();
+
+  constructor(module: Module<C, Q>, cluster: Cluster, session: string) {
+    super(module, cluster, { session });
+    this.session = session;
+    this.id = session.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+  }
+
+  /** Returns the new jobs or requests of one kind, oldest first. Acknowledges them up to one of another kind. */
+  async receive<T>(kind: Requests<T> | { requests: Requests<T> }): Promise<T[]> {
+    const { variant, payload: type } = "requests" in kind ? kind.requests : kind;
+    const pending = (await this.step({ step: "requests", session: this.session })) as {
+      id: number;
+      payload: string;
+    }[];
+    const seen = this.received;
+    const requests = pending.flatMap(({ id, payload }) => {
+      const json = parse(payload);
+      if (seen.has(id) || (variant !== undefined && !(isObject(json) && variant in json))) return [];
+      seen.add(id);
+      const request = decode(type, json);
+      return [variant === undefined ? request : (request as Record<string, unknown>)[variant]];
+    });
+    const other = pending.findIndex(({ id }) => !seen.has(id));
+    const last = pending[(other < 0 ? pending.length : other) - 1];
+    if (last) await this.step({ step: "acknowledge", session: this.session, id: last.id });
+    return requests as T[];
+  }
+
+  /** Ends the session as its client would. */
+  async close(): Promise<void> {
+    await this.step({ step: "close", session: this.session });
+  }
+
+  /** Ends the session as if its client had died. */
+  async expire(): Promise<void> {
+    await this.step({ step: "expire", session: this.session });
+  }
+}
+
+/** A simulated cluster. Its own `call` and `query` come from a client without a session. */
+export class Simulation<C extends Commands, Q extends Queries> extends Client<C, Q> {
+  /** Milliseconds since 1970. */
+  get time(): number {
+    return this.cluster.time;
+  }
+
+  /** The fuel of the last step. */
+  get fuel(): number {
+    return this.cluster.fuel;
+  }
+
+  /** The lines that the module has logged. */
+  get logs(): LogLine[] {
+    return this.cluster.logs;
+  }
+
+  asUser(id: string, claims: Record<string, Json> = {}): Client<C, Q> {
+    return new Client(this.module, this.cluster, { user: { id, claims } });
+  }
+
+  /** Opens a session. The capability `quorate.client` sets the name for `cx.caller`. */
+  async session(capabilities: Record<string, string> = {}): Promise<Session<C, Q>> {
+    return new Session(
+      this.module,
+      this.cluster,
+      (await this.step({ step: "session", capabilities })) as string,
+    );
+  }
+
+  /** Advances the time, and fires the timers that are due. Fails if one of them fails. */
+  async advance(milliseconds: number): Promise<void> {
+    await this.step({ step: "advance", milliseconds });
+  }
+
+  /** Deploys another version, or rolls back: migrates the data, repairs the indexes, and checks all values. */
+  async upgrade<D extends Commands, R extends Queries>(
+    module: Module<D, R>,
+    options: ModuleOptions = {},
+  ): Promise<Simulation<D, R>> {
+    await this.step({ step: "upgrade", module: pathOf(options), argument: options.argument });
+    return new Simulation(module, this.cluster, {});
+  }
+
+  /** Returns the stored keys and values, with a character for each byte. */
+  async data(): Promise<[key: string, value: string][]> {
+    const entries = (await this.step({ step: "data" })) as [string, string][];
+    return entries.map(([key, value]) => [fromHex(key), fromHex(value)]);
+  }
+
+  /** Returns the timers that are set. */
+  async timers(): Promise<{ due: number; key: string }[]> {
+    const timers = (await this.step({ step: "timers" })) as { due: number; key: string }[];
+    return timers.map(({ due, key }) => ({ due: due / 1000, key: fromHex(key) }));
+  }
+
+  /** Use `simulate`. */
+  static async start<C extends Commands, Q extends Queries>(
+    module: Module<C, Q>,
+    options: SimulationOptions,
+  ) {
+    const simulation = new Simulation(module, { id: ++clusters, time: 0, fuel: 0, logs: [] }, {});
+    await simulation.step({ ...options, step: "start", module: pathOf(options) });
+    return simulation;
+  }
+}
+
+/** Starts a simulated cluster with the compiled form of `module`. */
+export function simulate<C extends Commands, Q extends Queries>(
+  module: Module<C, Q>,
+  options: SimulationOptions = {},
+): Promise<Simulation<C, Q>> {
+  return Simulation.start(module, options);
+}

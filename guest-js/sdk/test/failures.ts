@@ -1,0 +1,50 @@
+// The exceptions for steps of a simulation that fail.
+
+import { Refusal } from "../errors.ts";
+import type { Module } from "../module.ts";
+import { BAD } from "../types/mismatch.ts";
+import { parse } from "./json.ts";
+import type { Answer } from "./process.ts";
+
+/** The module has thrown an exception other than a refusal, or has exceeded a limit. */
+export class Trap extends Error {
+  override readonly name = "Trap";
+  /** The name of the trap, such as `panicked` or `out-of-fuel`. */
+  readonly trap: string;
+
+  constructor(trap: string, detail: string | null) {
+    super(detail === null ? trap : `${trap}: ${detail}`);
+    this.trap = trap;
+  }
+}
+
+/** The cluster has refused a step, or the simulator has found a mistake of the module. */
+export class SimulationError extends Error {
+  override readonly name = "SimulationError";
+}
+
+export function failureOf(module: Module, answer: Answer, isOfUser: boolean): Error | undefined {
+  const { error, trap, refused, problem, "not-activated": inactive } = answer;
+  if (error) return namedRefusal(module, error.code, error.payload) ?? new Refusal(error.code, error.payload);
+  if (isOfUser && (trap?.name === "no-such-export" || refused === "forbidden")) {
+    return new Refusal(Refusal.FORBIDDEN, "no function of the module is open to users");
+  }
+  if (trap) return new Trap(trap.name, trap.detail);
+  const message =
+    problem ?? (refused && `refused: ${refused}`) ?? (inactive && `${inactive.slug}: ${inactive.text}`);
+  return message === undefined ? undefined : new SimulationError(message);
+}
+
+function namedRefusal(module: Module, code: number, payload: string): Refusal | undefined {
+  const Defined = module.errors.findLast(({ definition }) => definition.code === code);
+  if (!Defined) return undefined;
+  // The error of a hook has only its message.
+  if (!payload.startsWith(`{"error":"${Defined.definition.name}",`)) {
+    const refusal = Object.assign(new Refusal(code, payload), { name: Defined.definition.name });
+    return Object.setPrototypeOf(refusal, Defined.prototype);
+  }
+  const json = parse(payload) as { message: string; fields: unknown };
+  const fields = Defined.definition.fields.read(json.fields);
+  if (fields === BAD) return undefined;
+  return Object.assign(Reflect.construct(Defined, [fields]) as Refusal, { message: json.message });
+}

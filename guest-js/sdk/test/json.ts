@@ -1,0 +1,21 @@
+// JSON with integers of any size, which Node.js 20 cannot read or write by itself.
+
+import { randomUUID } from "node:crypto";
+
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/** Marks a string that stands for an integer. No payload contains it. */
+const MARK = randomUUID();
+
+/** An integer beyond 2^53 becomes a bigint. */
+export function parse(text: string): unknown {
+  const isLarge = (token: string) => /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
+  const marked = text.replace(STRING_OR_NUMBER, (token) => (isLarge(token) ? `"${MARK}${token}"` : token));
+  return JSON.parse(marked, (_, value) =>
+    typeof value === "string" && value.startsWith(MARK) ? BigInt(value.slice(MARK.length)) : value,
+  );
+}
+
+export function stringify(json: unknown): string {
+  const marked = JSON.stringify(json, (_, value) => (typeof value === "bigint" ? `${MARK}${value}` : value));
+  return marked.replace(new RegExp(`"${MARK}(-?\\d+)"`, "g"), "$1");
+}

@@ -1,0 +1,146 @@
+// Arrays, tuples, records, recursive types and any JSON.
+
+import { host, isInModule } from "../runtime.ts";
+import type { Definitions } from "./definitions.ts";
+import { BAD, type Bad, inside, mismatch, wrongType } from "./mismatch.ts";
+import { isObject } from "./object.ts";
+import { Kind } from "./shape.ts";
+import { type AnyType, type Infer, type KeyCodec, type KeyType, Type } from "./type.ts";
+
+type Convert = (value: unknown) => unknown;
+
+export function array<T>(item: AnyType<T>): Type<T[]> {
+  const each = (convert: Convert) => (items: unknown) => {
+    if (!Array.isArray(items)) return mismatch("an array", items);
+    const result = [];
+    for (let at = 0; at < items.length; at++) {
+      const converted = convert(items[at]);
+      if (converted === BAD) return inside(at);
+      result[at] = converted;
+    }
+    return result as T[];
+  };
+  return new Type({
+    read: each(item.read),
+    write: each(item.write),
+    schema: (definitions) => ({ type: "array", items: item.schema(definitions) }),
+    shape: [Kind.array, item.shape],
+  });
+}
+
+type Items<D extends AnyType[]> = { [At in keyof D]: Infer<D[At]> };
+
+/** A tuple of keys is a key. */
+export type TupleType<D extends AnyType[]> = D extends KeyType<unknown>[]
+  ? KeyType<Items<D>>
+  : Type<Items<D>>;
+
+export function tuple<D extends AnyType[]>(items: D): TupleType<D> {
+  const expected = `an array of ${items.length} items`;
+  const each = (converts: Convert[]) => (values: unknown) => {
+    if (!Array.isArray(values) || values.length !== converts.length) return mismatch(expected, values);
+    const result = [];
+    for (let at = 0; at < converts.length; at++) {
+      result[at] = (converts[at] as Convert)(values[at]);
+      if (result[at] === BAD) return inside(at);
+    }
+    return result;
+  };
+  const keys = items.map((item) => item.key);
+  return new Type({
+    read: each(items.map((item) => item.read)),
+    write: each(items.map((item) => item.write)),
+    schema: (definitions) => ({
+      type: "array",
+      prefixItems: items.map((item) => item.schema(definitions)),
+      minItems: items.length,
+      maxItems: items.length,
+    }),
+    shape: [Kind.tuple, ...items.map((item) => item.shape)],
+    key: keys.every((key) => key !== undefined) ? tupleKey(keys) : undefined,
+  }) as TupleType<D>;
+}
+
+function tupleKey(keys: KeyCodec<unknown>[]): KeyCodec<unknown[]> {
+  const encoder = (lengthMin: number, expected: string) => (values: unknown) => {
+    if (!Array.isArray(values) || values.length < lengthMin || values.length > keys.length) {
+      mismatch(expected, values);
+      throw wrongType("the key");
+    }
+    let bytes = "";
+    for (let at = 0; at < values.length; at++) bytes += (keys[at] as KeyCodec<unknown>).encode(values[at]);
+    return bytes;
+  };
+  return {
+    encode: encoder(keys.length, `an array of ${keys.length} items`),
+    encodePrefix: encoder(0, `an array of up to ${keys.length} items`),
+    decode(reader) {
+      const values = [];
+      for (const key of keys) {
+        const value = key.decode(reader);
+        if (value === BAD) return BAD;
+        values.push(value);
+      }
+      return values;
+    },
+  };
+}
+
+function isPlainObject(value: unknown): value is Record<string, unknown> {
+  return isObject(value) && [Object.prototype, null].includes(Object.getPrototypeOf(value));
+}
+
+/** Returns the keys in the order of a `BTreeMap` in Rust, which compares UTF-8. */
+function sortedKeys(value: object): string[] {
+  const keys = Object.keys(value);
+  return isInModule ? keys.map(host.toUtf8).sort().map(host.fromUtf8) : keys;
+}
+
+/** The result has no prototype, so that `__proto__` and `constructor` are keys like any other. */
+function eachValue(value: unknown, keysOf: (value: object) => string[], convert: Convert) {
+  if (!isPlainObject(value)) return mismatch("a plain object", value);
+  const result: Record<string, unknown> = Object.create(null);
+  for (const key of keysOf(value)) {
+    const converted = convert(value[key]);
+    if (converted === BAD) return inside(key);
+    result[key] = converted;
+  }
+  return result;
+}
+
+export function record<T>(item: AnyType<T>): Type<Record<string, T>> {
+  return new Type({
+    read: (value) => eachValue(value, Object.keys, item.read) as Record<string, T> | Bad,
+    write: (value) => eachValue(value, sortedKeys, item.write),
+    schema: (definitions) => ({ type: "object", additionalProperties: item.schema(definitions) }),
+  });
+}
+
+export function recursive<T>(name: string, describe: (self: Type<T>) => Type<T>): Type<T> {
+  const schema = (definitions: Definitions) => whole.schema(definitions);
+  const self: Type<T> = new Type({
+    read: (value) => whole.read(value),
+    write: (value) => whole.write(value),
+    schema: (definitions) => definitions.refer(name, schema),
+  });
+  const whole = describe(self);
+  return self;
+}
+
+export type Json = null | boolean | number | bigint | string | Json[] | { [key: string]: Json };
+
+function writeJson(value: unknown): unknown {
+  if (Array.isArray(value)) return jsonArray.write(value);
+  if (isObject(value)) return eachValue(value, sortedKeys, writeJson);
+  const isJson =
+    value === null || ["string", "boolean", "bigint"].includes(typeof value) || Number.isFinite(value);
+  return isJson ? value : mismatch("JSON", value);
+}
+
+export const json = new Type<Json>({
+  read: (value) => (value === undefined ? mismatch("JSON", value) : (value as Json)),
+  write: writeJson,
+  schema: () => ({}),
+});
+
+const jsonArray = array(json);

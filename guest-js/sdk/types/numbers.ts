@@ -1,0 +1,142 @@
+// Integers, floating-point numbers and times. None of them rounds an integer.
+
+import { host, isInModule } from "../runtime.ts";
+import { BAD, type Bad, mismatch, wrongType } from "./mismatch.ts";
+import { Kind } from "./shape.ts";
+import { type KeyCodec, type KeyType, keyType, Type } from "./type.ts";
+
+const { toIntegerKey, fromIntegerKey } = host;
+const { isSafeInteger, MAX_SAFE_INTEGER } = Number;
+
+export interface Limits {
+  min?: number;
+  max?: number;
+}
+
+function integerKey<T>(
+  bits: number,
+  isSigned: boolean,
+  read: (json: unknown) => T | Bad,
+  write: (value: unknown) => number | bigint | Bad,
+): KeyCodec<T> {
+  const width = bits / 8;
+  return {
+    encode(value) {
+      const integer = write(value);
+      if (integer === BAD) throw wrongType("the key");
+      return toIntegerKey(integer, width, isSigned);
+    },
+    decode(reader) {
+      const at = reader.at;
+      reader.at += width;
+      return reader.at > reader.bytes.length ? BAD : read(fromIntegerKey(reader.bytes, at, width, isSigned));
+    },
+  };
+}
+
+function integerSchema(bits: number, isSigned: boolean) {
+  return { type: "integer", format: `${isSigned ? "" : "u"}int${bits}`, minimum: isSigned ? undefined : 0 };
+}
+
+/** An integer that is a `number`. */
+export function integer(bits: number, isSigned: boolean, limits: Limits = {}): KeyType<number> {
+  const largest = bits === 64 ? MAX_SAFE_INTEGER : 2 ** (isSigned ? bits - 1 : bits) - 1;
+  const smallest = isSigned ? (bits === 64 ? -largest : -largest - 1) : 0;
+  const { min = smallest, max = largest } = limits;
+  if (!(isSafeInteger(min) && isSafeInteger(max) && smallest <= min && min <= max && max <= largest)) {
+    throw new RangeError(`min and max must be integers from ${smallest} to ${largest}, in this order`);
+  }
+  const expected = `an integer from ${min} to ${max}`;
+  // Adding 0 turns -0 into 0.
+  const check = (value: unknown) =>
+    typeof value === "number" && value >= min && value <= max && value % 1 === 0
+      ? value + 0
+      : mismatch(expected, value);
+  const isWhole = bits < 64 && min === smallest && max === largest;
+  return keyType({
+    read: check,
+    write: check,
+    schema: () => ({ ...integerSchema(bits, isSigned), ...(isWhole ? {} : { minimum: min, maximum: max }) }),
+    shape: [Kind.integer, isSigned, bits / 8, min, max],
+    key: integerKey(bits, isSigned, check, check),
+  });
+}
+
+/** An integer of 64 bits that is a `bigint`. */
+export function bigInteger(isSigned: boolean): KeyType<bigint> {
+  const [min, max] = isSigned ? [-(2n ** 63n), 2n ** 63n - 1n] : [0n, 2n ** 64n - 1n];
+  const smallest = isSigned ? -MAX_SAFE_INTEGER : 0;
+  const expected = `an integer from ${min} to ${max}`;
+  const expectedBigint = `a bigint from ${min} to ${max}`;
+  const read = (json: unknown) => {
+    if (typeof json === "number" && json >= smallest && isSafeInteger(json)) return BigInt(json);
+    return typeof json === "bigint" && json >= min && json <= max ? json : mismatch(expected, json);
+  };
+  const write = (value: unknown) =>
+    typeof value === "bigint" && value >= min && value <= max ? value : mismatch(expectedBigint, value);
+  return keyType({
+    read,
+    write,
+    schema: () => integerSchema(64, isSigned),
+    shape: [Kind.bigint, isSigned],
+    key: integerKey(64, isSigned, read, write),
+  });
+}
+
+/** Returns a number as serde_json writes an `f64`, such as `1.0` and `1e+16`. */
+function floatJson(value: number): unknown {
+  const size = Math.abs(value);
+  const hasExponent = size >= 1e16 || (size < 1e-5 && size !== 0);
+  if (!isInModule || (!hasExponent && value % 1 !== 0)) return value;
+  const text = hasExponent ? value.toExponential() : `${Object.is(value, -0) ? "-0" : value}.0`;
+  return (JSON as unknown as { rawJSON(text: string): unknown }).rawJSON(text);
+}
+
+export const float = new Type<number>({
+  read(json) {
+    const value = typeof json === "bigint" ? Number(json) : json;
+    const isExact = typeof json !== "bigint" || (Number.isFinite(value) && BigInt(value as number) === json);
+    return isExact && Number.isFinite(value)
+      ? (value as number)
+      : mismatch("a number that needs no rounding", json);
+  },
+  write: (value) =>
+    Number.isFinite(value) ? floatJson(value as number) : mismatch("a finite number", value),
+  schema: () => ({ type: "number", format: "double" }),
+  shape: [Kind.float],
+});
+
+/** Converts a time or duration. Returns a bigint only beyond 2^53. */
+export function toMicros(millis: unknown): number | bigint | Bad {
+  if (typeof millis !== "number" || !(millis >= 0 && millis <= MAX_SAFE_INTEGER)) {
+    return mismatch("a number of milliseconds that is not negative", millis);
+  }
+  const whole = Math.floor(millis);
+  const rest = Math.round((millis - whole) * 1000);
+  const micros = whole * 1000 + rest;
+  return micros <= MAX_SAFE_INTEGER ? micros : BigInt(whole) * 1000n + BigInt(rest);
+}
+
+/** Until the year 2248, a number of milliseconds can tell all microseconds apart. */
+const EXACT_MICROS_MAX = 2 ** 43 * 1000;
+
+function fromMicros(json: unknown): number | Bad {
+  if (typeof json === "number" && json >= 0 && json < EXACT_MICROS_MAX && isSafeInteger(json))
+    return json / 1000;
+  if (typeof json === "bigint" || isSafeInteger(json)) {
+    const micros = BigInt(json as number | bigint);
+    const millis = Number(micros / 1000n) + Number(micros % 1000n) / 1000;
+    if (toMicros(millis) === json) return millis;
+  }
+  return mismatch("microseconds since 1970 that need no rounding", json);
+}
+
+export const timestamp = keyType<number>({
+  read: fromMicros,
+  write: toMicros,
+  schema: () => integerSchema(64, false),
+  shape: [Kind.timestamp],
+  key: integerKey(64, false, fromMicros, toMicros),
+})
+  .describe("A time in microseconds since 1970.")
+  .named("Timestamp");

@@ -1,0 +1,75 @@
+// Objects with fixed fields.
+
+import type { Definitions, JsonSchema } from "./definitions.ts";
+import { BAD, inside, mismatch } from "./mismatch.ts";
+import { objectShape } from "./shape.ts";
+import { type AnyType, type Infer, type Presence, Type } from "./type.ts";
+
+export type Fields = Record<string, AnyType>;
+
+type Flat<T> = { [Name in keyof T]: T[Name] } & {};
+
+/** The object with these fields. Those with a presence in `Absent` may be left out. */
+export type ObjectOf<F extends Fields, Absent extends Presence = "optional"> = Flat<
+  { [Name in keyof F as F[Name]["presence"] extends Absent ? never : Name]: Infer<F[Name]> } & {
+    [Name in keyof F as F[Name]["presence"] extends Absent ? Name : never]?: Infer<F[Name]>;
+  }
+>;
+
+interface Step {
+  from: string;
+  to: string;
+  convert: (value: unknown) => unknown;
+}
+
+export function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/** Returns a function that converts the fields of an object in order, and drops all others. */
+function converter(steps: Step[]): (value: unknown) => never {
+  const fields = steps.map((step) => ({ ...step, isInherited: step.from in Object.prototype }));
+  return (value) => {
+    if (!isObject(value)) return mismatch("an object", value) as never;
+    const result: Record<string, unknown> = {};
+    for (const { from, to, convert, isInherited } of fields) {
+      const converted = convert(isInherited && !Object.hasOwn(value, from) ? undefined : value[from]);
+      if (converted === BAD) return inside(from) as never;
+      if (converted !== undefined) result[to] = converted;
+    }
+    return result as never;
+  };
+}
+
+/** `jsonName` returns the name of a field in JSON. */
+export function object<F extends Fields>(fields: F, jsonName = (name: string) => name): Type<ObjectOf<F>> {
+  const all = Object.entries(fields).map(([name, type]) => {
+    if (!(type instanceof Type)) throw new TypeError(`the field ${name} needs a type, such as t.string()`);
+    return { name, json: jsonName(name), type };
+  });
+  if (Object.hasOwn(fields, "__proto__") || Object.getPrototypeOf(fields) instanceof Type) {
+    throw new TypeError("a field cannot have the name __proto__");
+  }
+  const schema = (definitions: Definitions): JsonSchema => ({
+    type: "object",
+    properties: Object.fromEntries(all.map(({ json, type }) => [json, type.schema(definitions)])),
+    required: all
+      .filter(({ type }) => !definitions.isSent || type.presence === "required")
+      .map((it) => it.json),
+  });
+  return new Type({
+    read: converter(all.map(({ name, json, type }) => ({ from: json, to: name, convert: type.read }))),
+    write: converter(all.map(({ name, json, type }) => ({ from: name, to: json, convert: type.write }))),
+    schema,
+    shape: objectShape(all.map(({ name, json, type }) => ({ name, json, shape: type.shape }))),
+    fieldNames: new Set(all.flatMap(({ name, json }) => [name, json])),
+  });
+}
+
+/** Turns `payOut` into `pay-out`, and `getURL` into `get-url`. */
+export function kebabCase(name: string): string {
+  return name
+    .replace(/([a-z0-9])(?=[A-Z])|([A-Z])(?=[A-Z][a-z])/g, "$1$2-")
+    .replaceAll("_", "-")
+    .toLowerCase();
+}

@@ -1,0 +1,72 @@
+// The descriptions of types for the runtime, which converts the usual values ten times as fast as `read` and
+// `write` do. It gives up on all others, so it must never decide anything differently.
+
+export type Shape = QuorateShape;
+
+/** The parts that follow each kind are in brackets. runtime/src/shapes.c has the same numbers. */
+export const Kind = {
+  other: 0,
+  string: 1,
+  boolean: 2,
+  null: 3,
+  /** [isSigned, bytes, min, max] */
+  integer: 4,
+  /** [isSigned] */
+  bigint: 5,
+  float: 6,
+  timestamp: 7,
+  uuid: 8,
+  /** [...strings] */
+  enum: 9,
+  /** [shape, the value for null and for an absent field] */
+  maybe: 10,
+  /** [shape, the value for an absent field] */
+  default: 11,
+  /** [shape] */
+  array: 12,
+  /** [...shapes] */
+  tuple: 13,
+  /** [an object with the name in JSON for each field, ...shapes] */
+  object: 14,
+  /** [...shapes], of which no two take the same value */
+  union: 15,
+} as const;
+
+/** A type that only the library converts. */
+export const OTHER: Shape = [Kind.other];
+
+export function objectShape(fields: { name: string; json: string; shape: Shape }[]): Shape {
+  // The runtime writes the names without escapes.
+  if (!fields.every(({ json }) => /^[\w$-]+$/.test(json))) return OTHER;
+  const names = Object.fromEntries(fields.map(({ name, json }) => [name, json]));
+  return [Kind.object, names, ...fields.map(({ shape }) => shape)];
+}
+
+/** The runtime may give up on the right variant. It must not take another one then. */
+export function unionShape(variants: Shape[]): Shape {
+  const areDistinct = variants.every((one, at) =>
+    variants.every((other, to) => at === to || excludes(one, other)),
+  );
+  return areDistinct ? [Kind.union, ...variants] : OTHER;
+}
+
+/** Returns true if `one` surely refuses the values that the runtime takes for `other`. */
+function excludes(one: Shape, other: Shape): boolean {
+  const [kind, ...parts] = one;
+  if (kind === Kind.enum && other[0] === Kind.enum) return !parts.some((text) => other.includes(text));
+  if (kind !== Kind.object || other[0] !== Kind.object) {
+    const kinds = [Kind.enum, Kind.object, Kind.null] as number[];
+    return kind !== other[0] && kinds.includes(kind) && kinds.includes(other[0]);
+  }
+  const known = fieldsOf(other);
+  return [...fieldsOf(one)].some(([name, field]) => {
+    const same = known.get(name);
+    // A type without a shape may be optional.
+    const isRequired = field[0] !== Kind.maybe && field[0] !== Kind.default && field[0] !== Kind.other;
+    return same ? field[0] === Kind.enum && same[0] === Kind.enum && excludes(field, same) : isRequired;
+  });
+}
+
+function fieldsOf([, names, ...shapes]: Shape): Map<string, Shape> {
+  return new Map(Object.keys(names as object).map((name, at) => [name, shapes[at] as Shape]));
+}

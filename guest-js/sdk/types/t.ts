@@ -1,0 +1,70 @@
+// The functions that describe values.
+
+import { array, type Json, json, record, recursive, type TupleType, tuple } from "./containers.ts";
+import { bigInteger, float, integer, type Limits, timestamp } from "./numbers.ts";
+import { type Fields, type ObjectOf, object } from "./object.ts";
+import { boolean, bytes, nothing, oneOfStrings, string, uuid } from "./scalars.ts";
+import type { AnyType, Infer, KeyType, Type } from "./type.ts";
+import { union } from "./union.ts";
+
+/** A part of a list. */
+export interface Page<T> {
+  items: T[];
+  /** The cursor with which to ask for the next page. The last page has none. */
+  next: string | null;
+}
+
+export const t = {
+  string: (): KeyType<string> => string,
+  boolean: (): KeyType<boolean> => boolean,
+  null: (): KeyType<null> => nothing,
+
+  /** An integer up to ±(2^53 - 1). Rust reads it as `i64`. */
+  int: (limits?: Limits): KeyType<number> => integer(64, true, limits),
+  /** An integer from 0 to 2^53 - 1, such as the numbers of a sequence. Rust reads it as `u64`. */
+  uint: (limits?: Limits): KeyType<number> => integer(64, false, limits),
+  /** Any signed integer of 64 bits, as a bigint. In JSON, it is a number. */
+  i64: (): KeyType<bigint> => bigInteger(true),
+  /** Any unsigned integer of 64 bits, as a bigint. In JSON, it is a number. */
+  u64: (): KeyType<bigint> => bigInteger(false),
+  i8: (limits?: Limits): KeyType<number> => integer(8, true, limits),
+  u8: (limits?: Limits): KeyType<number> => integer(8, false, limits),
+  i16: (limits?: Limits): KeyType<number> => integer(16, true, limits),
+  u16: (limits?: Limits): KeyType<number> => integer(16, false, limits),
+  i32: (limits?: Limits): KeyType<number> => integer(32, true, limits),
+  u32: (limits?: Limits): KeyType<number> => integer(32, false, limits),
+  /** A finite floating-point number. */
+  number: (): Type<number> => float,
+
+  /** Milliseconds since 1970, like `cx.time`. In JSON, it is microseconds. */
+  timestamp: (): KeyType<number> => timestamp,
+  /** A UUID, such as `cx.uuid()` or `cx.session`. */
+  uuid: (): KeyType<string> => uuid,
+  /** In JSON, bytes are a string in base64. */
+  bytes: (): KeyType<Uint8Array> => bytes,
+  /** Exactly this string, such as the tag of a variant. */
+  literal: <const S extends string>(value: S): KeyType<S> => oneOfStrings([value]),
+  /** One of these strings. */
+  enum: <const S extends [string, ...string[]]>(...values: S): KeyType<S[number]> => oneOfStrings(values),
+
+  /** An object with these fields. Other fields are dropped. */
+  object: <F extends Fields>(fields: F): Type<ObjectOf<F>> => object(fields),
+  array: <T>(item: AnyType<T>): Type<T[]> => array(item),
+  tuple: <D extends [AnyType, ...AnyType[]]>(...items: D): TupleType<D> => tuple(items),
+  /** An object with any keys. */
+  record: <T>(item: AnyType<T>): Type<Record<string, T>> => record(item),
+  /** A value of one of these types. */
+  union: <D extends [AnyType, ...AnyType[]]>(...variants: D): Type<Infer<D[number]>> => union(variants),
+  /** A type that contains itself: `t.recursive<Tree>("Tree", (tree) => t.object({ children: t.array(tree) }))`. */
+  recursive: <T>(name: string, describe: (self: Type<T>) => Type<T>): Type<T> => recursive(name, describe),
+  /** Any JSON. An integer beyond 2^53 is a bigint. */
+  json: (): Type<Json> => json,
+  /** The result of `page` on a range. */
+  page: <T>(item: AnyType<T>): Type<Page<T>> =>
+    object({
+      items: array(item).describe("The items of this page."),
+      next: string
+        .nullable()
+        .describe("The cursor with which to ask for the next page. The last page has none."),
+    }).describe("A part of a list."),
+};

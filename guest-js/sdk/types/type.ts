@@ -1,0 +1,140 @@
+// A description of values. It is their TypeScript type, checks them, converts them from and to JSON, and
+// becomes a part of the module's schema.
+
+import { type Bytes, host } from "../runtime.ts";
+import type { Definitions, JsonSchema } from "./definitions.ts";
+import { BAD, type Bad, wrongType } from "./mismatch.ts";
+import { Kind, OTHER, type Shape } from "./shape.ts";
+
+/** Whether JSON may leave out a field. A field with a "default" then still has a value in the module. */
+export type Presence = "required" | "optional" | "default";
+
+/** The TypeScript type of a description: `type Account = Infer<typeof Account>`. */
+export type Infer<D> = D extends Type<infer T, Presence> ? T : never;
+
+export type AnyType<T = unknown> = Type<T, Presence>;
+
+/** A type that can be the key of a collection, or the field of an index. */
+export type KeyType<T> = Type<T> & { readonly key: KeyCodec<T> };
+
+export interface KeyReader {
+  readonly bytes: Bytes;
+  at: number;
+}
+
+/** Encodes keys as bytes with the same order. No encoded key begins with another one. */
+export interface KeyCodec<T> {
+  /** Throws a TypeError for a value of another type. */
+  readonly encode: (value: unknown) => Bytes;
+  readonly decode: (reader: KeyReader) => T | Bad;
+  /** Encodes the start of a string or tuple. */
+  readonly encodePrefix?: (start: unknown) => Bytes;
+}
+
+interface Parts<T> {
+  readonly read: (json: unknown) => T | Bad;
+  readonly write: (value: unknown) => unknown;
+  readonly schema: (definitions: Definitions) => JsonSchema;
+  readonly shape?: Shape;
+  readonly key?: KeyCodec<T> | undefined;
+  readonly fieldNames?: ReadonlySet<string> | undefined;
+}
+
+export class Type<T, P extends Presence = "required"> implements Parts<T> {
+  /** Checks and converts parsed JSON. An absent field is `undefined`. */
+  readonly read: Parts<T>["read"];
+  /** Checks a value, and returns what `host.toJson` takes, or `BAD`. */
+  readonly write: Parts<T>["write"];
+  readonly schema: Parts<T>["schema"];
+  readonly shape: Shape;
+  readonly key: Parts<T>["key"];
+  /** The fields in JSON, if this is an object. */
+  readonly fieldNames: Parts<T>["fieldNames"];
+  readonly presence: P;
+
+  constructor(parts: Parts<T>, presence = "required" as P) {
+    this.read = parts.read;
+    this.write = parts.write;
+    this.schema = parts.schema;
+    this.shape = parts.shape ?? OTHER;
+    this.key = parts.key;
+    this.fieldNames = parts.fieldNames;
+    this.presence = presence;
+  }
+
+  /** Adds a description, which becomes a comment in generated clients. */
+  describe(description: string): this {
+    return this.withSchema((definitions) => ({ ...this.schema(definitions), description }));
+  }
+
+  /** Gives the type a name in generated clients. */
+  named(name: string): this {
+    return this.withSchema((definitions) => definitions.refer(name, this.schema));
+  }
+
+  /** Also allows `undefined`, or no such field. In JSON, this is `null`. */
+  optional(): Type<T | undefined, "optional"> {
+    return new Type(orNothing(this, undefined), "optional");
+  }
+
+  /** Also allows `null`. A field that JSON leaves out is `null` too. */
+  nullable(): Type<T | null, "default"> {
+    return new Type(orNothing(this, null), "default");
+  }
+
+  /** Sets the value for a field that JSON leaves out. Such a field can be added without a migration. */
+  default(value: T): Type<T, "default"> {
+    if (this.presence === "optional") throw new TypeError("an optional type has no default: use nullable()");
+    const { read, write } = this;
+    const json = write(value);
+    if (json === BAD) throw wrongType("the default");
+    const parts: Parts<T> = {
+      read: (given) => (given === undefined ? copy(value) : read(given)),
+      write: (given) => (given === undefined ? json : write(given)),
+      schema: (definitions) => ({ ...this.schema(definitions), default: json }),
+      shape: [Kind.default, this.shape, value],
+    };
+    return new Type(parts, "default");
+  }
+
+  private withSchema(schema: Parts<T>["schema"]): this {
+    return new Type({ ...this, schema }, this.presence) as this;
+  }
+}
+
+export function keyType<T>(parts: Parts<T> & { key: KeyCodec<T> }): KeyType<T> {
+  return new Type(parts) as KeyType<T>;
+}
+
+/** `what` names the value in the exception for another type. */
+export function encodeJson(type: AnyType, value: unknown, what: string): Bytes {
+  const usual = host.toJsonAs(type.shape, value, "");
+  if (usual !== undefined) return usual;
+  const json = type.write(value);
+  if (json === BAD) throw wrongType(what);
+  return host.toJson(json);
+}
+
+function orNothing<T, N>({ read, write, schema, shape }: AnyType<T>, nothing: N): Parts<T | N> {
+  return {
+    shape: [Kind.maybe, shape, nothing],
+    read: (json) => (json === undefined || json === null ? nothing : read(json)),
+    write: (value) => (value === undefined || value === null ? null : write(value)),
+    schema(definitions) {
+      const { description, ...inner } = schema(definitions);
+      const isPlain = typeof inner.type === "string" && !("const" in inner || "enum" in inner);
+      return isPlain && inner.type !== "null"
+        ? { ...inner, type: [inner.type, "null"], description }
+        : { anyOf: [inner, { type: "null" }], description };
+    },
+  };
+}
+
+/** A handler may change the value that it gets, and the next one must not see that. */
+function copy<T>(value: T): T {
+  if (typeof value !== "object" || value === null) return value;
+  if (value instanceof Uint8Array) return value.slice() as T;
+  if (Array.isArray(value)) return value.map(copy) as T;
+  const fields = Object.fromEntries(Object.entries(value).map(([name, field]) => [name, copy(field)]));
+  return Object.setPrototypeOf(fields, Object.getPrototypeOf(value));
+}

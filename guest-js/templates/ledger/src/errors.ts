@@ -1,0 +1,44 @@
+// The errors of the ledger. Clients decide by the code, so never change its meaning.
+
+import { defineError, t } from "quorate";
+
+/** The only client that may do payouts. `quorate identity client` generates its identity. */
+export const PAYOUT_CLIENT = "payouts";
+// Users are not trusted, so all that they can store or ask for has a limit.
+export const NAME_BYTES_MAX = 64;
+export const ACCOUNTS_PER_USER_MAX = 8;
+
+export const NoSuchAccount = defineError("no-such-account", {
+  code: 1,
+  fields: { account: t.string() },
+  message: ({ account }) => `there is no account ${account}`,
+});
+export const AccountExists = defineError("account-exists", {
+  code: 2,
+  message: "the account exists already",
+});
+export const InvalidName = defineError("invalid-name", {
+  code: 3,
+  message: `the name of an account has 1 to ${NAME_BYTES_MAX} bytes`,
+});
+export const InsufficientFunds = defineError("insufficient-funds", {
+  code: 4,
+  fields: { available: t.u64() },
+  message: ({ available }) => `only ${available} are available`,
+});
+export const InvalidAmount = defineError("invalid-amount", {
+  code: 5,
+  message: "the amount is 0, or too large for the account",
+});
+export const NoSuchHold = defineError("no-such-hold", {
+  code: 6,
+  message: "there is no such hold, or it has expired",
+});
+export const NotThePayoutClient = defineError("not-the-payout-client", {
+  code: 7,
+  message: `only the client ${PAYOUT_CLIENT} may do payouts`,
+});
+export const TooManyAccounts = defineError("too-many-accounts", {
+  code: 8,
+  message: `a user can have ${ACCOUNTS_PER_USER_MAX} accounts`,
+});

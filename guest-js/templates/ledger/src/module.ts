@@ -1,0 +1,232 @@
+// A ledger: accounts, transfers, holds that expire, statements, and payouts by a worker.
+//
+// A command changes everything or nothing, so money is never lost between two accounts, and a handler can
+// throw at any point.
+//
+// Users, the people who sign in on a page, can call only the functions with `allow`, and only for their own
+// accounts. Clients, the programs with a key of the cluster, can call all of them.
+
+import {
+  byteLength,
+  type Context,
+  command,
+  defineModule,
+  jobs,
+  map,
+  query,
+  type ReadContext,
+  Refusal,
+  t,
+  timers,
+  type User,
+} from "quorate";
+import {
+  Account,
+  accounts,
+  credit,
+  debit,
+  Entry,
+  entries,
+  giveBack,
+  ids,
+  load,
+  owned,
+  reserve,
+  send,
+} from "./accounts.ts";
+import {
+  ACCOUNTS_PER_USER_MAX,
+  AccountExists,
+  InvalidName,
+  NAME_BYTES_MAX,
+  NoSuchHold,
+  NotThePayoutClient,
+  PAYOUT_CLIENT,
+  TooManyAccounts,
+} from "./errors.ts";
+
+/** A gift for the first account of each user, so that there is money to send. Remove it before the money is real. */
+export const WELCOME_CENTS = 10_000n;
+const STATEMENT_ENTRIES_MAX = 200;
+
+const holds = map("holds", t.u64(), t.object({ account: t.string(), amount: t.u64() }));
+const holdEnds = timers("hold-ends", t.u64(), release);
+
+const Payout = t
+  .object({ account: t.string(), amount: t.u64(), iban: t.string() })
+  .describe("A payment. A job may run twice, so give the job's id to the bank as an idempotency key.")
+  .named("Payout");
+
+export const payouts = jobs("payouts", Payout, {
+  capability: "payouts=v1",
+  // A worker may also have paid and then died, so an operator should compare such a job with the bank.
+  onFailed(cx, { id, error, payload }) {
+    console.warn(`payout ${id} has failed: ${error}`);
+    giveBack(cx, payload.account, payload.amount);
+  },
+});
+
+function takeHold(cx: Context, id: bigint) {
+  const hold = holds.get(cx, id);
+  if (!hold) throw new NoSuchHold();
+  holds.delete(cx, id);
+  holdEnds.cancel(cx, id);
+  return hold;
+}
+
+function release(cx: Context, id: bigint): void {
+  const { account, amount } = takeHold(cx, id);
+  giveBack(cx, account, amount);
+}
+
+function ownedBy(cx: ReadContext, user: User): string[] {
+  return owned
+    .keys(cx, { prefix: [user.id] })
+    .map(([, name]) => name)
+    .toArray();
+}
+
+/** Makes a user the owner of a new account. */
+function giveTo(cx: Context, user: User, account: string): void {
+  const count = ownedBy(cx, user).length;
+  if (count >= ACCOUNTS_PER_USER_MAX) throw new TooManyAccounts();
+  if (count === 0) credit(cx, account, WELCOME_CENTS, "deposit");
+  owned.add(cx, [user.id, account]);
+}
+
+export default defineModule({
+  commands: {
+    open: command({
+      description: "Opens an account. If a user opens it, it belongs to this user.",
+      args: { account: t.string() },
+      allow: () => true,
+      handler(cx, { account }) {
+        if (account === "" || byteLength(account) > NAME_BYTES_MAX) throw new InvalidName();
+        if (accounts.has(cx, account)) throw new AccountExists();
+        accounts.set(cx, account, { available: 0n, held: 0n });
+        if (cx.user) giveTo(cx, cx.user, account);
+      },
+    }),
+
+    deposit: command({
+      description: "Adds money that has arrived from outside.",
+      args: { account: t.string(), amount: t.u64() },
+      handler: (cx, { account, amount }) => credit(cx, account, amount, "deposit"),
+    }),
+
+    transfer: command({
+      description: "Moves money, and returns the rest that is available to the sender.",
+      args: { from: t.string(), to: t.string(), amount: t.u64() },
+      returns: t.u64(),
+      allow: (user, { from }, cx) => owned.has(cx, [user.id, from]),
+      handler(cx, { from, to, amount }) {
+        reserve(cx, from, amount);
+        send(cx, from, to, amount);
+        return load(cx, from).available;
+      },
+    }),
+
+    hold: command({
+      description: "Reserves money for some time, and returns the id of the hold.",
+      args: { account: t.string(), amount: t.u64(), seconds: t.u32().default(3600) },
+      returns: t.u64(),
+      handler(cx, { account, amount, seconds }) {
+        reserve(cx, account, amount);
+        const hold = ids.next(cx);
+        holds.set(cx, hold, { account, amount });
+        holdEnds.set(cx, hold, cx.time + seconds * 1000);
+        return hold;
+      },
+    }),
+
+    capture: command({
+      description: "Sends the money of a hold to an account.",
+      args: { hold: t.u64(), to: t.string() },
+      handler(cx, { hold, to }) {
+        const { account, amount } = takeHold(cx, hold);
+        send(cx, account, to, amount);
+      },
+    }),
+
+    release: command({
+      description: "Makes the money of a hold available again.",
+      args: { hold: t.u64() },
+      handler: (cx, { hold }) => release(cx, hold),
+    }),
+
+    payOut: command({
+      description: "Reserves money, and lets a worker pay it to a bank account. Returns the id of the job.",
+      args: { account: t.string(), amount: t.u64(), iban: t.string() },
+      returns: t.u64(),
+      handler(cx, payout) {
+        reserve(cx, payout.account, payout.amount);
+        return payouts.submit(cx, payout);
+      },
+    }),
+
+    done: command({
+      description: "The worker that has the job has paid. `result` is the bank's reference.",
+      args: { job: t.u64(), result: t.string() },
+      handler(cx, { job, result }) {
+        const { account, amount } = payouts.finish(cx, job).payload;
+        debit(cx, account, amount, { "paid-out": result });
+      },
+    }),
+
+    failed: command({
+      description: "The worker could not pay. The job is tried again.",
+      args: { job: t.u64(), error: t.string() },
+      handler: (cx, { job, error }) => payouts.fail(cx, job, error),
+    }),
+
+    renew: command({
+      description: "The worker needs more time.",
+      args: { job: t.u64() },
+      handler: (cx, { job }) => payouts.renew(cx, job),
+    }),
+  },
+
+  queries: {
+    accounts: query({
+      description: "Returns the accounts of the user who asks, by name.",
+      returns: t.record(Account),
+      allow: () => true,
+      handler(cx) {
+        if (!cx.user) throw new Refusal(Refusal.FORBIDDEN, "only a user can do this");
+        return Object.fromEntries(ownedBy(cx, cx.user).map((name) => [name, load(cx, name)]));
+      },
+    }),
+
+    balance: query({
+      description: "Returns the money of an account.",
+      args: { account: t.string() },
+      returns: Account,
+      allow: (user, { account }, cx) => owned.has(cx, [user.id, account]),
+      handler: (cx, { account }) => load(cx, account),
+    }),
+
+    statement: query({
+      description: "Returns the entries of an account, newest first.",
+      args: {
+        account: t.string(),
+        after: t.string().optional().describe("`next` of the previous page."),
+        limit: t.u32().default(50),
+      },
+      returns: t.page(Entry),
+      allow: (user, { account }, cx) => owned.has(cx, [user.id, account]),
+      handler(cx, { account, after, limit }) {
+        load(cx, account);
+        const newestFirst = entries.byAccount.values(cx, { eq: account }).descending();
+        return newestFirst.page(after, Math.min(limit, STATEMENT_ENTRIES_MAX));
+      },
+    }),
+  },
+
+  // Every client can claim a capability, but only the cluster sets `quorate.client`. Without this check, any
+  // client could receive payouts and report them as done.
+  sessionCreated(_cx, _session, capabilities) {
+    if ("payouts" in capabilities && capabilities["quorate.client"] !== PAYOUT_CLIENT) {
+      throw new NotThePayoutClient();
+    }
+  },
+});

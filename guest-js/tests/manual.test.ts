@@ -1,0 +1,49 @@
+// Follows docs/typescript.md. A block of code goes into the file that its first line names.
+
+import assert from "node:assert/strict";
+import { appendFileSync, cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { join, resolve } from "node:path";
+import { test } from "node:test";
+import { inRepository, quorate } from "./cli.ts";
+
+const project = resolve("target/manual/tools");
+
+function applyDiff(file: string, diff: string) {
+  let text = readFileSync(file, "utf8");
+  for (const hunk of diff.trimEnd().split("\n ...\n")) {
+    const without = (sign: string) =>
+      hunk
+        .split("\n")
+        .flatMap((line) => (line.startsWith(sign) ? [] : [line.slice(1)]))
+        .join("\n");
+    assert.ok(text.includes(without("+")), `the module lacks:\n${without("+")}`);
+    text = text.replace(without("+"), () => without("-"));
+  }
+  writeFileSync(file, text);
+}
+
+test("the code of the manual compiles, and passes its tests", () => {
+  rmSync(project, { recursive: true, force: true });
+  quorate("new", project, "--language", "ts");
+  symlinkSync(resolve("node_modules"), join(project, "node_modules"));
+  const module = join(project, "src/module.ts");
+  rmSync(module);
+  rmSync(join(project, "tests/counter.test.ts"));
+  const manual = readFileSync(inRepository("docs/typescript.md"), "utf8");
+  for (const [, language, file = "", code = ""] of manual.matchAll(
+    /^```(ts|diff)\n ?\/\/ ([\w./]+)[^\n]*\n(.*?)^```/gms,
+  )) {
+    if (language === "diff") {
+      cpSync(module, join(project, "tests/modules/v1.ts"));
+      applyDiff(join(project, file), code);
+    } else {
+      appendFileSync(join(project, file), code);
+    }
+  }
+  const tests = manual.match(/^test\(/gm)?.length;
+  assert.match(
+    quorate("module", "test", project, "--", "--test-reporter=tap"),
+    new RegExp(`^# pass ${tests}$`, "m"),
+  );
+  assert.equal(manual.match(/^```ts\n(?!\/\/ )/m), null, "a block names no file");
+});

@@ -1,0 +1,121 @@
+// The templates behave like those in Rust, and store the same bytes.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Refusal } from "quorate";
+import { simulate } from "quorate/test";
+import ledger, { payouts } from "../templates/ledger/src/module.ts";
+import { inRepository, quorate } from "./cli.ts";
+
+const WORKER = { payouts: "v1", "quorate.client": "payouts" };
+const RUST = {
+  module: JSON.parse(quorate("module", "build", inRepository("modules/ledger"), "-o", "json")).path,
+};
+const TYPESCRIPT = {};
+
+test("the counter passes the script of the one in Rust", () => {
+  const script = inRepository("modules/counter/behaviour.jsonl");
+  const hash = (module: string) =>
+    quorate("module", "run", module, "--script", script, "-o", "json").match(/"hash":"\w+"/)?.[0];
+  assert.ok(hash("target/tests/counter.wasm"));
+});
+
+/** Returns the result, or what a client sees of a refusal. */
+async function outcome(step: Promise<unknown>): Promise<unknown> {
+  try {
+    return await step;
+  } catch (error) {
+    if (!(error instanceof Refusal)) throw error;
+    return { ...error, message: error.message };
+  }
+}
+
+/** Runs the same pseudo-random steps with any module. Returns their outcomes, and the data after each. */
+async function run(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
+  const sim = await simulate(ledger, first);
+  let state = 7;
+  const below = (bound: number) => {
+    state = (state * 48_271) % 0x7fff_ffff;
+    return state % bound;
+  };
+  const pick = <T>(items: readonly T[]) => items[below(items.length)] as T;
+  const name = () => pick(["ann", "bob", "zoë\0😀", "__proto__", "7"]);
+  const amount = () => pick([0n, 1n, 5n, 40n, 40n, 2n ** 53n + 1n, 2n ** 63n]);
+  const openWorker = () => sim.session({ ...WORKER, "work-slots": `${1 + below(3)}` });
+  const workers = [await openWorker(), await openWorker()];
+  const [holds, jobs] = [[0n], [{ job: 0n, worker: workers[0] }]];
+  const user = () => sim.asUser(pick(["ann", "bob"]));
+  const report = async (command: "done" | "failed" | "renew") => {
+    for (const worker of workers) {
+      for (const { id } of await worker.receive(payouts)) jobs.push({ job: id, worker });
+    }
+    const { job, worker } = pick(jobs.slice(-3));
+    const { call } = worker && workers.includes(worker) ? worker : sim;
+    if (command === "done") return call.done({ job, result: "ref" });
+    return command === "renew" ? call.renew({ job }) : call.failed({ job, error: "€".repeat(400) });
+  };
+  const steps = [
+    () => pick([sim, user()]).call.open({ account: name() }),
+    () => sim.call.deposit({ account: name(), amount: amount() }),
+    () => pick([sim, user()]).call.transfer({ from: name(), to: name(), amount: amount() }),
+    async () => holds.push(await sim.call.hold({ account: name(), amount: amount(), seconds: below(200) })),
+    () => sim.call.capture({ hold: pick(holds.slice(-2)), to: name() }),
+    () => sim.call.release({ hold: pick(holds.slice(-2)) }),
+    () => sim.call.payOut({ account: name(), amount: amount(), iban: "DE00" }),
+    () => sim.call.payOut({ account: name(), amount: 1n, iban: "DE00" }),
+    () => report("done"),
+    () => report("failed"),
+    () => report("renew"),
+    () => sim.advance(pick([1000, 30_000, 200_000])),
+    async () => {
+      await workers.shift()?.[pick(["close", "expire"] as const)]();
+      workers.push(await openWorker());
+    },
+    () => pick([sim, user()]).send("query", '"accounts"'),
+    () => sim.send("query", JSON.stringify({ statement: { account: name(), limit: 2 } })),
+  ];
+  const history = [];
+  for (let number = 1; number <= 400; number++) {
+    history.push([await outcome(pick(steps)()), await sim.data(), await sim.timers()]);
+    if (first !== second && number % 50 === 0) await sim.upgrade(ledger, number % 100 === 0 ? first : second);
+  }
+  return history;
+}
+
+function assertSameHistory(actual: unknown[], expected: unknown[]) {
+  for (const [at, step] of expected.entries()) assert.deepEqual(actual[at], step);
+}
+
+test("both ledgers have the same outcomes, data and timers after each step", async () => {
+  const history = await run(RUST, RUST);
+  assertSameHistory(await run(TYPESCRIPT, TYPESCRIPT), history);
+  const stored = JSON.stringify(history.map(([, data]) => data));
+  for (const reached of ["waiting", "pausing", "running", "failed", "paid-out", "sent-to"]) {
+    assert.ok(stored.includes(`\\"${reached}\\"`), `the steps never reach ${reached}`);
+  }
+});
+
+test("the ledgers can take turns, whichever begins", async () => {
+  assertSameHistory(await run(TYPESCRIPT, RUST), await run(RUST, TYPESCRIPT));
+});
+
+test("each ledger finishes the holds and payouts of the other", async () => {
+  for (const [first, second] of [
+    [RUST, TYPESCRIPT],
+    [TYPESCRIPT, RUST],
+  ]) {
+    const sim = await simulate(ledger, first);
+    const worker = await sim.session(WORKER);
+    await sim.call.open({ account: "ann" });
+    await sim.call.deposit({ account: "ann", amount: 100n });
+    await sim.call.hold({ account: "ann", amount: 10n, seconds: 30 });
+    const running = await sim.call.payOut({ account: "ann", amount: 20n, iban: "DE00" });
+    const waiting = await sim.call.payOut({ account: "ann", amount: 30n, iban: "DE00" });
+    await sim.upgrade(ledger, second);
+    await sim.advance(30_000);
+    for (const job of [running, waiting]) await worker.call.done({ job, result: "ref" });
+    assert.deepEqual(await sim.query.balance({ account: "ann" }), { available: 50n, held: 0n });
+    assert.equal((await sim.query.statement({ account: "ann" })).items.length, 3);
+    assert.deepEqual(await sim.timers(), []);
+  }
+});

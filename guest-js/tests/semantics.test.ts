@@ -1,0 +1,87 @@
+// The table "What differs from ordinary JavaScript" of docs/typescript.md, and the access of users.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Refusal } from "quorate";
+import { simulate } from "quorate/test";
+import semantics, { SoldOut } from "./modules/semantics.ts";
+
+const start = (seed = 0) => simulate(semantics, { module: "semantics", argument: "first", seed });
+
+test("a refusal is an application error, and drops the changes", async () => {
+  const sim = await start();
+  await assert.rejects(sim.call.run("refusal"), new Refusal(1, "half \ufffd"));
+  await assert.rejects(sim.call.run("namedError"), new SoldOut({ left: 2n ** 60n }));
+  assert.equal(await sim.query.note(), "first");
+});
+
+test("any other exception is a trap, with the place in the source", async () => {
+  const sim = await start();
+  const cases = [
+    ["exception", /a bug.*tests\/modules\/semantics\.ts:\d+/s],
+    ["promise", /returned a promise/],
+    ["wrongResult", /the result of run has the wrong type/],
+    ["halfCharacter", /surrogate/],
+    ["lateCollection", /declare the collection late at the top level/],
+    ["endlessRecursion", /stack/],
+    ["endlessAllocation", /memory/],
+  ] as const;
+  for (const [name, message] of cases)
+    await assert.rejects(sim.call.run(name), { trap: "panicked", message });
+  await assert.rejects(sim.call.run("endlessLoop"), { trap: "out-of-fuel" });
+  assert.equal(await sim.query.note(), "first");
+  assert.equal(await sim.call.run("recursion"), 200);
+});
+
+test("the time is the replicated one, in UTC", async () => {
+  const sim = await start();
+  await sim.advance(1234);
+  assert.deepEqual(await sim.call.run("time"), [Math.floor(sim.time), 0, sim.time]);
+});
+
+test("random numbers come from the seed of the operation", async () => {
+  const [sim, same, other] = [await start(1), await start(1), await start(2)];
+  const numbers = (await sim.call.run("random")) as [number, number, string, string];
+  assert.notEqual(numbers[0], numbers[1]);
+  assert.match(numbers[2], /^.{14}4.{4}[89ab]/);
+  assert.equal(Number.parseInt(numbers[3].replace("-", "").slice(0, 12), 16), Math.floor(sim.time));
+  assert.deepEqual(await same.call.run("random"), numbers);
+  assert.notDeepEqual(await other.call.run("random"), numbers);
+  assert.notDeepEqual(await sim.call.run("random"), numbers);
+});
+
+test("the console writes to the log", async () => {
+  const sim = await start();
+  await sim.call.run("log");
+  assert.deepEqual(sim.logs, [
+    { level: "info", text: 'sold 5n {to: ["ann"]}' },
+    { level: "warn", text: "é".repeat(2048) },
+  ]);
+});
+
+test("there is no network, timer, locale or Node.js", async () => {
+  assert.deepEqual(await (await start()).call.run("globals"), []);
+});
+
+test("a top-level constant works, and a top-level counter fails the test", async () => {
+  const sim = await start();
+  assert.deepEqual(await sim.call.run("loaded"), [1, 4, 9]);
+  await assert.rejects(sim.call.run("topLevelCounter"), /not deterministic.*top-level variable/s);
+});
+
+test("a handler knows its sender", async () => {
+  const sim = await start();
+  const billing = await sim.session({ "quorate.client": "billing" });
+  assert.deepEqual(await billing.call.run("sender"), ["billing", billing.id, null]);
+  assert.deepEqual(await sim.asUser("ann", { role: "staff" }).call.run("sender"), [null, null, "ann"]);
+  assert.deepEqual(await sim.call.run("sender"), [null, null, null]);
+});
+
+test("users are refused unless `allow` returns true", async () => {
+  const sim = await start();
+  const [ann, forbidden] = [sim.asUser("ann", { role: "guest" }), { code: Refusal.FORBIDDEN }];
+  await assert.rejects(ann.call.run("loaded"), forbidden);
+  await assert.rejects(ann.call.closed(), forbidden);
+  await assert.rejects(ann.call.lax(), forbidden);
+  await assert.rejects(ann.query.note(), forbidden);
+});

@@ -1,0 +1,106 @@
+// The descriptions of `t`: their bytes, their errors and their TypeScript types.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { command, type Infer, map, query, Refusal, t, timers } from "quorate";
+import { simulate } from "quorate/test";
+import { toHex } from "../sdk/bytes.ts";
+import encodings from "./encodings.json";
+import types from "./modules/types.ts";
+
+const start = () => simulate(types, { module: "types" });
+
+// The library for Rust is checked with the same list.
+test("keys and values have the bytes of the shared list", async () => {
+  const sim = await start();
+  for (const { type, json, key } of encodings) {
+    const result = await sim.send("call", `{"${type}":${json}}`);
+    assert.equal(result, key === undefined ? json : `[[${json},${json}]]`);
+    const stored = (await sim.data()).find(([it]) => toHex(it) === toHex(`${type}\0`) + (key ?? ""));
+    assert.equal(Buffer.from(stored?.[1] ?? "", "latin1").toString(), json);
+  }
+});
+
+test("tests get values of the types that the module has", async () => {
+  const sim = await start();
+  const [large, bytes] = [2n ** 64n - 1n, Uint8Array.of(0, 255)];
+  assert.deepEqual(await sim.call.u64(large), [[large, large]]);
+  assert.deepEqual(await sim.call.bytes(bytes), [[bytes, bytes]]);
+  assert.deepEqual(await sim.call.timestamp(1.001), [[1.001, 1.001]]);
+  assert.deepEqual(await sim.call.tree({ children: [{ children: [] }] }), { children: [{ children: [] }] });
+  assert.deepEqual(await sim.call.subset({ a: 1, b: 2 }), { a: 1, b: 2 });
+  assert.equal(await sim.query.ping(), undefined);
+});
+
+test("absent fields get their default, which no handler can change", async () => {
+  const sim = await start();
+  assert.deepEqual(await sim.call.placeOrder({ lines: [], constructor: null }), [null, "seen"]);
+  assert.equal(await sim.send("call", '{"buy":{"lines":[]}}'), '[null,"seen"]');
+  assert.equal(
+    await sim.send("call", '{"object":{"kind":"plain","name":"a","__proto__":{"note":"b"}}}'),
+    '{"name":"a","note":null,"kind":"plain","count":1}',
+  );
+});
+
+test("bad input is refused with the name of its field", async () => {
+  const sim = await start();
+  const cases: [string, RegExp][] = [
+    [
+      '{"place-order":{"lines":[{"price":1},{"price":0}]}}',
+      /from 1 to 99, but got 0, in the field `lines.1.price`/,
+    ],
+    ['{"place-order":{"lines":[{}]}}', /missing field `lines.0.price`/],
+    ['{"place-order":{"line":[]}}', /unknown field `line`, expected one of `lines`, `tags`/],
+    ['{"place-order":{"lines":[],"__proto__":{}}}', /unknown field `__proto__`/],
+    ['{"place-order":[]}', /expected an object/],
+    ['"place-order"', /missing field `lines`/],
+    ['"toString"', /unknown variant `toString`/],
+    ['{"u8":1,"i8":1}', /expected "name" or/],
+    ['{"int":9007199254740993}', /but got 9007199254740993n, in the field `int`/],
+    ['{"u64":9007199254740993.0}', /expected an integer/],
+    ['{"u64":18446744073709551616}', /expected an integer/],
+    ['{"u8":1.5}', /expected an integer/],
+    ['{"numbers":[9007199254740993]}', /needs no rounding/],
+    ['{"timestamp":18446744073709551615}', /need no rounding/],
+    ['{"bytes":"A=B="}', /base64/],
+    ['{"string":"\\ud800"}', /^malformed command/],
+    ['{"tagged":{"kind":"b","x":1}}', /expected a string, but got 1, in the field `tagged.x`/],
+    ['{"tagged":{"kind":"c","x":1}}', /expected "a" or "b", but got "c", in the field `tagged.kind`/],
+    [`{"json":${"[".repeat(5000)}`, /^malformed command/],
+  ];
+  for (const [payload, message] of cases) {
+    await assert.rejects(sim.send("call", payload), { code: Refusal.MALFORMED_PAYLOAD, message }, payload);
+  }
+  assert.deepEqual(await sim.data(), []);
+});
+
+test("descriptions that cannot work are refused where they are written", () => {
+  assert.throws(() => t.object({ ["__proto__"]: t.u8() }), /__proto__/);
+  assert.throws(() => t.u8({ max: 256 }), /from 0 to 255/);
+  assert.throws(() => t.u8().default(-1), /the default has the wrong type/);
+  // @ts-expect-error: a floating-point number is no key.
+  assert.throws(() => map("prices", t.number(), t.u8()), /cannot be a key/);
+  // @ts-expect-error: nor is a tuple that has one.
+  assert.throws(() => map("prices", t.tuple(t.u8(), t.number()), t.u8()), /cannot be a key/);
+});
+
+/** The compiler checks this function. Nothing calls it. */
+export function mistakes() {
+  const Row = t.object({ id: t.u64(), note: t.string().optional(), state: t.enum("new", "old") });
+  const rows = map("rows", t.string(), Row);
+  const row: Infer<typeof Row> = { id: 1n, state: "new" };
+  // @ts-expect-error: a query cannot write.
+  query({ handler: (cx) => rows.set(cx, "a", row) });
+  // @ts-expect-error: the id is a bigint.
+  command({ handler: (cx) => rows.set(cx, "a", { ...row, id: 1 }) });
+  // @ts-expect-error: a result needs `returns`.
+  command({ handler: () => 5 });
+  // @ts-expect-error: the row may not exist.
+  query({ returns: Row, handler: (cx) => rows.get(cx, "a") });
+  // @ts-expect-error: a handler cannot be async.
+  command({ async handler() {} });
+  // @ts-expect-error: nor can that of a timer.
+  timers("later", t.null(), async () => {});
+  // @ts-expect-error: there is no such argument.
+  command({ args: { a: t.u8() }, returns: t.u8(), handler: (_, { b }) => b });
+}

@@ -1,0 +1,88 @@
+// Deployments over existing data and sessions.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { simulate } from "quorate/test";
+import shop1 from "./modules/shop-1.ts";
+import shop2, { mails } from "./modules/shop-2.ts";
+import shop3 from "./modules/shop-3.ts";
+import unmigrated from "./modules/shop-unmigrated.ts";
+
+const [FIRST, SECOND, THIRD] = [{ module: "shop-1" }, { module: "shop-2" }, { module: "shop-3" }];
+
+async function start(lots: number) {
+  const sim = await simulate(shop1, FIRST);
+  await sim.call.fill({ from: 1, to: lots });
+  return sim;
+}
+
+test("a deployment fills new indexes, and repairs them after a rollback", async () => {
+  const sim = await (await start(3)).upgrade(shop2, SECOND);
+  assert.equal(await sim.query.find("lot 2"), 2);
+  await (await sim.upgrade(shop1, FIRST)).call.fill({ from: 2, to: 2, title: "lamp" });
+  await sim.upgrade(shop2, SECOND);
+  assert.deepEqual([await sim.query.find("lamp"), await sim.query.find("lot 2")], [2, undefined]);
+});
+
+test("a large table is filled in steps, and compared by a timer at the next deployment", async () => {
+  const sim = await (await start(3500)).upgrade(shop2, SECOND);
+  assert.deepEqual([await sim.query.find("lot 3500"), await sim.timers()], [3500, []]);
+  await sim.upgrade(shop2, { module: "shop-2-again" });
+  assert.deepEqual(
+    (await sim.timers()).map(({ key }) => key),
+    ["\0repair\0lots"],
+  );
+  await sim.advance(1000);
+  assert.deepEqual([await sim.query.find("lot 3500"), await sim.timers()], [3500, []]);
+});
+
+test("rows that do not fit into a unique index stop the deployment", async () => {
+  const sim = await start(0);
+  await sim.call.fill({ from: 1, to: 2, title: "lamp" });
+  await assert.rejects(sim.upgrade(shop2, SECOND), /cannot fill the index lots-by-title: two rows/);
+  assert.deepEqual(await sim.query.lot(2), { title: "lamp", euros: 2 });
+});
+
+test("a changed type without a migration is found", async () => {
+  const upgraded = (await start(1)).upgrade(unmigrated, { module: "shop-unmigrated" });
+  await assert.rejects(upgraded, /malformed state in .*lots.*missing field `cents`/s);
+});
+
+test("a migration converts each value once, in steps, and a rollback converts it back", async () => {
+  const old = await start(1200);
+  const sim = await old.upgrade(shop3, THIRD);
+  assert.deepEqual(await sim.query.summary(), {
+    dearest: { title: "lot 1200", cents: 120_000 },
+    lastNote: 1200,
+    fee: 200,
+    total: 100 * 600 * 1201,
+    steps: 2,
+  });
+  await sim.upgrade(shop1, FIRST);
+  assert.deepEqual(await old.query.lot(1200), { title: "lot 1200", euros: 1200 });
+});
+
+test("a migration that would repeat or skip changes is refused", async () => {
+  const sim = await start(1200);
+  await assert.rejects(sim.upgrade(shop3, { ...THIRD, argument: "early write" }), /before all other changes/);
+  await assert.rejects(sim.upgrade(shop3, { ...THIRD, argument: "catch" }), /must not catch/);
+});
+
+test("new jobs learn the existing sessions, and the end of those that they missed", async () => {
+  const old = await start(0);
+  const [worker, outdated] = [await old.session({ mailer: "v1" }), await old.session({ mailer: "v0" })];
+  const sim = await old.upgrade(shop2, SECOND);
+  await sim.call.mail("hello");
+  assert.equal((await worker.receive(mails)).length, 1);
+  await assert.rejects(outdated.close(), /refused/);
+  assert.deepEqual(await sim.query.visits("closed-by-module"), [["closed-by-module", 1]]);
+  assert.deepEqual(await sim.query.visits("session"), []);
+
+  await sim.upgrade(shop1, FIRST);
+  await worker.expire();
+  await sim.upgrade(shop2, SECOND);
+  assert.deepEqual(
+    (await sim.query.mails()).map((job) => [job.state, job.attemptsLeft]),
+    [["waiting", 2]],
+  );
+});
