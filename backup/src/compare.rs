@@ -168,7 +168,10 @@ impl Comparison<'_> {
 fn is_request(operation: &Operation) -> bool {
     matches!(
         operation,
-        Operation::Command { .. } | Operation::KeyedCommand { .. } | Operation::CreateSession(_)
+        Operation::Command { .. }
+            | Operation::KeyedCommand { .. }
+            | Operation::UserCommand { .. }
+            | Operation::CreateSession(_)
     )
 }
 

@@ -20,6 +20,8 @@ pub struct Origin {
     pub position: u32,
     /// Name of the client, if it is authenticated.
     pub caller: Option<String>,
+    /// Id of the user, if the operation is a user's command.
+    pub user: Option<String>,
     pub cause: Cause,
     /// The payload of a command, as JSON if possible. Words for other operations.
     pub command: String,
@@ -73,7 +75,8 @@ impl Origin {
             Operation::Command { header, payload } => {
                 (client(header.session)?, (Cause::Command, json(payload)?))
             }
-            Operation::KeyedCommand { header, payload } => {
+            Operation::KeyedCommand { header, payload }
+            | Operation::UserCommand { header, payload, .. } => {
                 let caller = Some(header.client.clone()).filter(|name| !name.is_empty());
                 (caller, (Cause::Command, json(payload)?))
             }
@@ -110,7 +113,11 @@ impl Origin {
             }
             _ => (None, (Cause::Other, "an operation of the cluster".to_owned())),
         };
+        let user = match operation {
+            Operation::UserCommand { user, .. } => quorate_http::users::id_in(user),
+            _ => None,
+        };
         let (time_us, index) = (step.result.time_us, step.result.index);
-        Ok(Self { time_us, index, position, caller, cause, command })
+        Ok(Self { time_us, index, position, caller, user, cause, command })
     }
 }

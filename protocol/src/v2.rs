@@ -8,11 +8,13 @@ mod client;
 mod outcome;
 mod revision;
 mod server;
+mod user;
 
 pub use client::{ClientMessage, Consistency, KeyLifetime, ReceivedRequest, SessionClaim};
 pub use outcome::Outcome;
 pub use revision::Revision;
 pub use server::{RejectReason, ServerMessage, SessionCloseReason};
+pub use user::UserMessage;
 
 use crate::{
     DecodeError, EncodeError, LogIndex, NodeId, RequestId,

@@ -11,6 +11,7 @@ pub mod authority;
 mod binary;
 mod cluster;
 pub mod declare;
+pub mod events;
 mod example;
 pub mod fuzz;
 mod http;
@@ -22,6 +23,7 @@ mod skip;
 mod sockets;
 mod status;
 pub mod tally;
+pub mod till;
 mod wait;
 
 pub use binary::{Profile, quorate_binary, released_binary};
@@ -31,6 +33,7 @@ pub use node::{NEEDS_OPERATOR, Usage};
 pub use ports::free_ports;
 pub use servers::Servers;
 pub use skip::skipped;
+pub use sockets::raise_descriptor_limit;
 pub use status::{HashAt, Metrics, NodeStatus};
 pub use wait::{DEADLINE, wait_for};
 

@@ -23,3 +23,13 @@ fn port(address: &str) -> Option<u16> {
     let (_, port) = address.split_once(':')?;
     u16::from_str_radix(port, 16).ok()
 }
+
+/// Lets this process have as many connections as the system allows.
+///
+/// # Errors
+/// Returns an error if the system refuses that.
+pub fn raise_descriptor_limit() -> Result<()> {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    Ok(setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })?)
+}

@@ -301,6 +301,7 @@ impl<'a> EntryExecutor<'a> {
             | Operation::ContinueSession { .. }
             | Operation::Command { .. }
             | Operation::KeyedCommand { .. }
+            | Operation::UserCommand { .. }
             | Operation::Void(_)
                 if !self.is_genesis_complete =>
             {
@@ -315,7 +316,12 @@ impl<'a> EntryExecutor<'a> {
                 self.expire_session(*session, *generation)
             }
             Operation::Command { header, payload } => self.command(*header, payload),
-            Operation::KeyedCommand { header, payload } => self.keyed_command(header, payload),
+            Operation::KeyedCommand { header, payload } => {
+                self.keyed_command(header, None, payload)
+            }
+            Operation::UserCommand { header, user, payload } => {
+                self.user_command(header, user, payload)
+            }
             Operation::ExpireKeys { minutes } => self.expire_keys(*minutes),
             Operation::Void(header) => self.void(*header),
             Operation::Acknowledge { session, generation, up_to } => {

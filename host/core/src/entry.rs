@@ -49,6 +49,9 @@ pub enum Operation {
     Command { header: CommandHeader, payload: Vec<u8> },
     /// Runs a command that has an idempotency key, unless the key has a response already.
     KeyedCommand { header: KeyedCommandHeader, payload: Vec<u8> },
+    /// Runs a command of a [user](crate::user), like `KeyedCommand`, but in the module's export for users.
+    /// The header has no session and no client.
+    UserCommand { header: KeyedCommandHeader, user: String, payload: Vec<u8> },
     /// Removes requests up to this id from the session's outbox, because the client has them.
     Acknowledge { session: SessionId, generation: Generation, up_to: RequestId },
     /// Voids a request id. If its command was executed, the client gets the response. If not, the
@@ -247,6 +250,7 @@ impl Operation {
             Self::SetMembershipPlan(_) | Self::RefuseGrowth => 2,
             Self::KeyedCommand { .. } => 3,
             Self::ExpireKeys { .. } => 4,
+            Self::UserCommand { .. } => 6,
         }
     }
 
@@ -276,6 +280,7 @@ impl Operation {
                     capabilities.iter().map(|(key, value)| key.len() + value.len() + 8).sum()
                 }
                 Self::Command { payload, .. } | Self::KeyedCommand { payload, .. } => payload.len(),
+                Self::UserCommand { user, payload, .. } => user.len() + payload.len(),
                 Self::FireTimer { name, .. } => name.len(),
                 Self::ModuleChunk { bytes, .. } => bytes.len(),
                 Self::Activate { argument, .. } | Self::Reinstall { argument, .. } => {
@@ -339,6 +344,7 @@ operation_records! {
     21 Reinstall { expected, hash, data_policy, argument }
     22 RefuseGrowth
     23 ExpireKeys { minutes }
+    24 UserCommand { header, user, payload }
 }
 
 struct_records! {

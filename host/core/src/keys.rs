@@ -79,6 +79,11 @@ const UNDO: u8 = 0x50;
 const DEFERRED_EVENT: u8 = 0x51;
 const DEFERRED_ACKNOWLEDGEMENT: u8 = 0x52;
 
+/// Returns true for the keys that a module can read: its data, and the profiles of sessions.
+pub fn is_readable_by_module(key: &[u8]) -> bool {
+    matches!(key.first(), Some(&(MODULE_DATA | PROFILE)))
+}
+
 fn concat(prefix: u8, parts: &[&[u8]]) -> Vec<u8> {
     let mut key = Vec::with_capacity(1 + parts.iter().map(|part| part.len()).sum::<usize>());
     key.push(prefix);

@@ -11,6 +11,7 @@
 //! | 3 | commands with an idempotency key; one record for the responses of a session in an entry |
 //! | 4 | idempotency keys that no clock jump expires, and a limit for their responses; see [`KEY_CLOCK`] |
 //! | 5 | a new module prepares the data, and learns of the existing sessions; see [`PREPARATION`] |
+//! | 6 | commands of users; see [`USERS`] |
 
 /// Level of release ed451dc. It differs from the next level in these rules:
 ///
@@ -40,5 +41,8 @@ pub const KEY_CLOCK: u32 = 4;
 /// - After a reinstallation, the module gets each existing session as a new one.
 pub const PREPARATION: u32 = 5;
 
+/// Level that adds the operation `UserCommand`. Nodes also forward the queries of users only at this level.
+pub const USERS: u32 = 6;
+
 /// Newest level that this release supports.
-pub const NEWEST: u32 = 5;
+pub const NEWEST: u32 = 6;

@@ -45,6 +45,10 @@ pub enum Export {
     PayloadToJson,
     /// `_quorate_prepare`
     Prepare,
+    /// `_quorate_user_command`
+    UserCommand,
+    /// `_quorate_user_query`
+    UserQuery,
 }
 
 /// Reason why a module call failed. The numbers are part of the replicated state and of its hash,

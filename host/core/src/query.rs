@@ -16,7 +16,7 @@ use crate::records::{
     SessionProgress, StateMeta, read,
 };
 use crate::state::{Fault, Order, StateView, Value, Visit, key_after};
-use crate::{keys, levels};
+use crate::{keys, levels, user};
 
 pub fn meta(state: &dyn StateView) -> Result<StateMeta, Fault> {
     Ok(read(state, keys::META)?.unwrap_or_default())
@@ -291,5 +291,10 @@ impl QueryTarget {
     pub fn input(&self, session: Option<SessionId>, payload: &[u8]) -> Vec<u8> {
         let header = CallHeader { session, ..self.header };
         header.input(tag::QUERY, |input| input.extend_from_slice(payload))
+    }
+
+    /// Returns the input of `_quorate_user_query`. `user` is JSON.
+    pub fn user_input(&self, user: &str, payload: &[u8]) -> Vec<u8> {
+        self.header.input(tag::QUERY, |input| user::write_input(input, user, payload))
     }
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use quorate_core::apply::apply;
 use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::idempotency::{KeyLedger, STORED_BYTES_MAX, StoredKeys};
+use quorate_core::module::Export;
 use quorate_core::records::Record;
 use quorate_core::result::{OperationResult, Refusal, Response, Shortage};
 use quorate_core::state::StateView;
-use quorate_core::{keys, levels};
+use quorate_core::{keys, levels, user};
 use quorate_protocol::v2::KeyLifetime;
 
 use crate::support::*;
@@ -268,4 +269,29 @@ fn encodings_of_the_key_clock_never_change() {
     assert_eq!(keys::key_ledger(KeyLifetime::Hours), [0x19, 2]);
     let ledger = KeyLedger { minute: 1, bytes: 2, counted_from: 3 };
     assert_eq!(ledger.to_bytes(), [1_u64, 2, 3].map(u64::to_be_bytes).concat());
+}
+
+#[test]
+fn command_of_a_user_runs_once_and_only_in_its_own_export() {
+    let payload = script(&[Action::Say(b"!".to_vec())]);
+    let command = || Operation::UserCommand {
+        header: header(1),
+        user: "{}".into(),
+        payload: payload.clone(),
+    };
+    assert_eq!(at_level_3().one(command()), OperationResult::Refused(Refusal::Superseded));
+    let mut machine = Machine::new();
+    machine.modules.take_calls();
+    assert_eq!(machine.one(command()), machine.one(command()));
+    let [call] = &machine.modules.take_calls()[..] else { panic!("not one call") };
+    assert_eq!((call.export, call.tag(), call.session()), (Export::UserCommand, 1, None));
+    assert_eq!(call.body(), [b"\x02\0\0\0{}", &payload[..]].concat());
+}
+
+#[test]
+fn command_of_a_user_has_a_fixed_encoding() {
+    let command = Operation::UserCommand { header: header(1), user: "{}".into(), payload: vec![7] };
+    let bytes = [&[24], &header(1).to_bytes()[..], b"\0\0\0\x02{}\0\0\0\x01\x07"].concat();
+    assert_eq!((command.to_bytes(), command.level()), (bytes, levels::USERS));
+    assert_ne!(user::idempotency_key([1; 16], "ann"), user::idempotency_key([1; 16], "bob"));
 }

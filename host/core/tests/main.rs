@@ -16,6 +16,7 @@ mod poison;
 mod preparation;
 mod properties;
 mod queries;
+mod read_set;
 mod releases;
 mod sessions;
 mod stored_modules;

@@ -6,7 +6,7 @@ use wasmtime::{Instance, InstancePre, Linker, Module, ModuleExport, Store};
 use crate::guest::Guest;
 
 /// Exports that the host calls, in the order of [`Export`].
-pub(crate) const EXPORTS: [(Export, &str); 9] = [
+pub(crate) const EXPORTS: [(Export, &str); 11] = [
     (Export::Init, "quorate_init"),
     (Export::Apply, "quorate_apply"),
     (Export::Query, "quorate_query"),
@@ -17,6 +17,8 @@ pub(crate) const EXPORTS: [(Export, &str); 9] = [
     (Export::PayloadToJson, "quorate_payload_to_json"),
     // Older nodes refuse a module with an unknown export that begins with `quorate_`.
     (Export::Prepare, "_quorate_prepare"),
+    (Export::UserCommand, "_quorate_user_command"),
+    (Export::UserQuery, "_quorate_user_query"),
 ];
 
 /// Optional export that initialises the runtime of some languages, as in a WASI reactor.

@@ -251,6 +251,11 @@ impl Engine {
         Ok(Box::new(WasmInstance::new(self.loaded(hash)?, guest)?))
     }
 
+    /// Returns true if the module is loaded, and does not have this export.
+    pub fn lacks_export(&self, hash: ModuleHash, export: Export) -> bool {
+        self.loaded(hash).is_ok_and(|module| module.exports[export as usize].is_none())
+    }
+
     fn loaded(&self, hash: ModuleHash) -> Result<Arc<CompiledModule>, Fault> {
         let loaded = self.modules.lock().get(hash).map(|loaded| Arc::clone(&loaded.code));
         loaded.ok_or_else(|| Fault::new(format!("module {hash} is not loaded")))

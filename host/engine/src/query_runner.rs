@@ -91,7 +91,11 @@ impl<'a> QueryRunner<'a> {
         self.call_export(export, &input, &mut CallContext::default(), ticks)
     }
 
-    pub(crate) fn call_export(
+    /// Calls any export, like [`QueryRunner::call`].
+    ///
+    /// # Errors
+    /// A [`Fault`] of this node.
+    pub fn call_export(
         &mut self,
         export: Export,
         input: &[u8],

@@ -1,8 +1,10 @@
 //! Decodes the messages of clients, and passes each to the part of the gateway that handles it.
 
 use bytes::Bytes;
+use quorate_core::entry::KeyedCommandHeader;
+use quorate_core::module::ModuleHash;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
-use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, SessionCloseReason};
+use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, SessionCloseReason, UserMessage};
 use quorate_protocol::{DecodeError, RequestId, Version};
 use quorate_runtime::metrics::{Reason, Slug};
 
@@ -12,6 +14,7 @@ use super::client_socket::{Caller, ConnectionId};
 use super::clients::{OVERLOADED, TOO_LARGE};
 use super::connections::CommandId;
 use super::keyed_commands::KeyedCommand;
+use super::module_queries::Asker;
 use super::query_scheduler::PendingQuery;
 use super::reads::PendingRead;
 use super::session_opening::{Continuation, Creation, Opening};
@@ -38,11 +41,12 @@ impl Gateway {
         connection.version = Some(version);
         match wire::decode(version, frame) {
             Ok(Some(Request::Message(message))) => self.handle_request(id, message),
+            Ok(Some(Request::ForUser(message))) => self.handle_for_user(id, message),
             Ok(Some(Request::QueryV1 { correlation, payload })) => {
                 let correlation = Correlation::V1(correlation);
                 let Some(mut leader) = self.leader() else { return self.redirect_session(id) };
                 if leader.binding(id).is_some() {
-                    self.query(id, correlation, Consistency::Linearizable, payload);
+                    self.query(id, correlation, Consistency::Linearizable, None, payload);
                 }
             }
             Ok(None) => {}
@@ -90,7 +94,7 @@ impl Gateway {
                 self.deps.respond_to_query(id, Correlation::V2(correlation), 0, outcome);
             }
             (M::Query { correlation, consistency, payload }, _) => {
-                self.query(id, Correlation::V2(correlation), consistency, payload);
+                self.query(id, Correlation::V2(correlation), consistency, None, payload);
             }
             (M::KeepAlive { timestamp }, Some(mut leader)) => leader.keep_alive(id, timestamp),
             (M::Command { request, lowest_pending, payload }, Some(mut leader)) => {
@@ -129,6 +133,46 @@ impl Gateway {
         }
     }
 
+    fn handle_for_user(&mut self, id: ConnectionId, message: UserMessage) {
+        let caller = self.clients.connections.get(id).and_then(|it| it.caller.as_ref());
+        if !caller.map_or(self.deps.options.accepts_test_users, Caller::is_node) {
+            self.count_refused(id, "not-a-node", &"only nodes may name a user");
+            return self.close_for_protocol_error(id);
+        }
+        match (message, self.leader()) {
+            (
+                UserMessage::Command {
+                    correlation,
+                    key,
+                    lifetime,
+                    fingerprint,
+                    module,
+                    user,
+                    payload,
+                },
+                Some(mut leader),
+            ) => {
+                let (module, session, client) = (ModuleHash(module), None, String::new());
+                let header =
+                    KeyedCommandHeader { key, lifetime, fingerprint, module, session, client };
+                leader.user_command(id, correlation, header, user, payload);
+            }
+            (UserMessage::Query { correlation, user, payload }, Some(_)) => {
+                let correlation = Correlation::V2(correlation);
+                self.query(id, correlation, Consistency::Linearizable, Some(user), payload);
+            }
+            (UserMessage::Command { correlation, .. }, None) => {
+                let outcome = self.clients.not_leader();
+                self.clients.respond(id, CommandId::Keyed(correlation), None, outcome);
+            }
+            (UserMessage::Query { correlation, .. }, None) => {
+                let outcome = self.clients.not_leader();
+                self.deps.respond_to_query(id, Correlation::V2(correlation), 0, outcome);
+            }
+            _ => self.close_for_protocol_error(id),
+        }
+    }
+
     fn redirect_session(&mut self, id: ConnectionId) {
         self.clients.close(id, SessionCloseReason::NotLeaderAnymore, self.clients.other_leader());
     }
@@ -163,6 +207,7 @@ impl Gateway {
         id: ConnectionId,
         correlation: Correlation,
         consistency: Consistency,
+        user: Option<String>,
         payload: Vec<u8>,
     ) {
         if !self.clients.has_right(id, |caller| caller.may_query) {
@@ -178,9 +223,12 @@ impl Gateway {
         let binding = self.clients.connections.get(id).and_then(|connection| connection.binding);
         let session = binding.map(|binding| binding.session);
         let arrived_at = self.deps.driver.now();
-        let client = self.clients.client_name(id);
+        let asker = match user {
+            Some(user) => Asker::User(user.into()),
+            None => Asker::Client(self.clients.client_name(id)),
+        };
         let query =
-            PendingQuery { connection: id, session, client, correlation, payload, arrived_at };
+            PendingQuery { connection: id, session, asker, correlation, payload, arrived_at };
         if consistency == Consistency::Stale {
             self.queries.push(query);
         } else {

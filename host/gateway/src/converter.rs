@@ -78,6 +78,11 @@ impl Converter {
         Ok(active)
     }
 
+    /// Returns true if the active module is known not to have this export. It is known after a conversion.
+    pub fn lacks_export(&self, view: &AppliedView, export: Export) -> bool {
+        self.active_module(view).is_ok_and(|it| self.engine.lacks_export(it.module.hash, export))
+    }
+
     /// Converts JSON to a payload of the active module. Also returns the hash of this module.
     pub async fn to_payload(
         &self,

@@ -7,11 +7,13 @@ use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::idempotency::StoredKeys;
 use quorate_core::module::ModuleHash;
 use quorate_core::state::{Fault, StateView};
+use quorate_core::{levels, query};
 use quorate_protocol::v2::{KeyLifetime, Outcome, SessionClaim};
 use quorate_runtime::drive::Instant;
 
 use super::batcher::Requester;
 use super::client_socket::ConnectionId;
+use super::clients::OVERLOADED;
 use super::connections::CommandId;
 use super::leader::Leader;
 use super::session_opening::{Continuation, check_claim, key_of_client};
@@ -50,6 +52,25 @@ impl Leader<'_> {
             client: client.unwrap_or_default(),
         };
         self.push_command(id, command, bytes, Operation::KeyedCommand { header, payload });
+    }
+
+    pub(super) fn user_command(
+        &mut self,
+        id: ConnectionId,
+        correlation: u64,
+        header: KeyedCommandHeader,
+        user: String,
+        payload: Vec<u8>,
+    ) {
+        let (command, bytes) = (CommandId::Keyed(correlation), payload.len());
+        if let Err(outcome) = self.check_command(id, bytes) {
+            return self.clients.refuse_command(id, command, outcome);
+        }
+        // Otherwise the whole entry would be refused, with the commands of others.
+        if !query::levels(&*self.deps.state.view()).is_ok_and(|it| it.core >= levels::USERS) {
+            return self.clients.refuse_command(id, command, OVERLOADED);
+        }
+        self.push_command(id, command, bytes, Operation::UserCommand { header, user, payload });
     }
 
     fn check_keyed_command(

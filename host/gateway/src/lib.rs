@@ -42,6 +42,7 @@ mod handle;
 mod keyed_commands;
 mod leader;
 mod leader_state;
+pub mod live_queries;
 pub mod module_queries;
 mod proposals;
 mod query_scheduler;
@@ -83,6 +84,8 @@ const MEASURED_INTERVAL: u64 = 16;
 pub struct Options {
     /// Serve clients of version 1 (zio-raft's), which have no secret.
     pub accepts_version_1: bool,
+    /// Take the messages for users from connections without a key too. The nodes of `quorate dev` have none.
+    pub accepts_test_users: bool,
     /// The leader answers keep-alives only if a quorum acknowledged it within this time. Must not
     /// be longer than voters wait before they vote for another node.
     pub quorum_age_max: Duration,
@@ -94,6 +97,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             accepts_version_1: false,
+            accepts_test_users: false,
             quorum_age_max: Duration::from_secs(1),
             request_retry_interval: Duration::from_secs(10),
         }

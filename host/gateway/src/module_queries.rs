@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_core::context::{Access, CallContext};
-use quorate_core::module::{ModuleHash, ModuleReturn, Modules, Trap};
+use quorate_core::module::{Export, ModuleHash, ModuleReturn, Modules, Trap};
 use quorate_core::query::{self, QueryTarget};
+use quorate_core::read_set::{ReadSet, RecordingView};
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::{Engine, QueryError};
 use quorate_protocol::SessionId;
@@ -26,6 +27,15 @@ const RECENT_MAX: usize = 64;
 const RECENT_BYTES_MAX: usize = 4096;
 /// A sample is enough, so a batch adds only its first queries to the recent ones.
 const RECENT_PER_BATCH: usize = 4;
+
+/// The sender of a query, as the module sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Asker {
+    /// A client, with its name if it has one.
+    Client(Option<String>),
+    /// A user, as JSON.
+    User(Arc<str>),
+}
 
 /// Cheap to clone.
 #[derive(Debug, Clone)]
@@ -60,8 +70,13 @@ impl Queries {
     /// Begins a batch of queries over `view`, whose newest entry is `index`, at replicated time
     /// `time_us`. Blocks.
     pub fn over(&self, view: &Arc<dyn StateView>, index: u64, time_us: u64) -> QueryBatch<'_> {
-        let instance = self.begin(view, index, time_us);
+        let instance = self.begin(view, index, time_us, false);
         QueryBatch { runner: self, instance, answered: 0 }
+    }
+
+    /// Begins a batch whose queries record their reads, for [`QueryBatch::take_reads`]. Blocks.
+    pub(crate) fn recording_over(&self, view: &Arc<dyn StateView>, index: u64) -> QueryBatch<'_> {
+        QueryBatch { runner: self, instance: self.begin(view, index, 0, true), answered: 0 }
     }
 
     fn load(&self, view: &Arc<dyn StateView>, module: ModuleHash) -> Result<(), Fault> {
@@ -81,6 +96,7 @@ impl Queries {
         view: &Arc<dyn StateView>,
         index: u64,
         time_us: u64,
+        records_reads: bool,
     ) -> Result<QueryInstance<'_>, Outcome> {
         let begun = QueryTarget::of(&**view, index, time_us).and_then(|target| {
             if let Some(target) = &target {
@@ -97,8 +113,11 @@ impl Queries {
         })?;
         let view = query::visible_state(Arc::clone(view));
         let view = view.map_err(|fault| self.failed(fault))?;
+        // Outside of the visible state, so that it records the module's keys during a migration too.
+        let recorder = records_reads.then(|| Arc::new(RecordingView::new(Arc::clone(&view))));
+        let view = recorder.clone().map_or(view, |recorder| recorder as Arc<dyn StateView>);
         let context = CallContext::new(view, Access::Reads, target.limits.module.clone());
-        Ok(QueryInstance { context, target, queries })
+        Ok(QueryInstance { context, recorder, target, queries })
     }
 }
 
@@ -114,29 +133,37 @@ pub struct QueryBatch<'a> {
 #[derive(Debug)]
 struct QueryInstance<'a> {
     context: CallContext,
+    recorder: Option<Arc<RecordingView>>,
     target: QueryTarget,
     queries: quorate_engine::QueryRunner<'a>,
 }
 
 impl QueryBatch<'_> {
-    /// Runs one query. `client` is the name of its sender, if it has one. Blocks.
-    pub fn answer(
-        &mut self,
-        session: Option<SessionId>,
-        client: Option<String>,
-        payload: &[u8],
-    ) -> Outcome {
+    /// Runs one query. Blocks.
+    pub fn answer(&mut self, session: Option<SessionId>, asker: &Asker, payload: &[u8]) -> Outcome {
         let runner = self.runner;
-        if self.answered < RECENT_PER_BATCH {
+        // A dry run repeats queries without their sender, and shows them to the operator.
+        if self.answered < RECENT_PER_BATCH && matches!(asker, Asker::Client(_)) {
             runner.remember(payload);
         }
         self.answered += 1;
         match &mut self.instance {
             Ok(instance) => instance
-                .answer(session, client, payload)
+                .answer(session, asker, payload)
                 .unwrap_or_else(|fault| runner.failed(fault)),
             Err(outcome) => outcome.clone(),
         }
+    }
+
+    /// Returns the module that answers. `None` if no query can run now.
+    pub(crate) fn module(&self) -> Option<ModuleHash> {
+        Some(self.instance.as_ref().ok()?.target.module)
+    }
+
+    /// Returns the keys that queries have read since the last call.
+    pub(crate) fn take_reads(&self) -> ReadSet {
+        let recorder = self.instance.as_ref().ok().and_then(|it| it.recorder.as_ref());
+        recorder.map(|recorder| recorder.take()).unwrap_or_default()
     }
 }
 
@@ -144,13 +171,18 @@ impl QueryInstance<'_> {
     fn answer(
         &mut self,
         session: Option<SessionId>,
-        client: Option<String>,
+        asker: &Asker,
         payload: &[u8],
     ) -> Result<Outcome, Fault> {
+        let (export, client, input) = match asker {
+            Asker::Client(name) => {
+                (Export::Query, name.clone(), self.target.input(session, payload))
+            }
+            Asker::User(user) => (Export::UserQuery, None, self.target.user_input(user, payload)),
+        };
         self.context.roll_back();
         self.context.set_client(client);
-        let input = self.target.input(session, payload);
-        let ran = self.queries.call(&input, &mut self.context, DEADLINE_TICKS)?;
+        let ran = self.queries.call_export(export, &input, &mut self.context, DEADLINE_TICKS)?;
         Ok(match ran.outcome {
             Ok(ModuleReturn::Success(payload)) => Outcome::Success { payload },
             Ok(ModuleReturn::ApplicationError { code, payload }) => {

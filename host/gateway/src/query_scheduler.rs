@@ -17,6 +17,7 @@ use quorate_runtime::metrics::{RequestKind, Slug, observe};
 
 use super::GatewayDeps;
 use super::client_socket::ConnectionId;
+use super::module_queries::Asker;
 use super::wire::Correlation;
 
 /// Threads that run queries at the same time.
@@ -34,8 +35,7 @@ const HELD_BYTES_MAX: usize = 64 << 10;
 pub(super) struct PendingQuery {
     pub(super) connection: ConnectionId,
     pub(super) session: Option<SessionId>,
-    /// Name of the client, if it has one.
-    pub(super) client: Option<String>,
+    pub(super) asker: Asker,
     pub(super) correlation: Correlation,
     pub(super) payload: Vec<u8>,
     pub(super) arrived_at: Instant,
@@ -122,7 +122,7 @@ fn run_batch(deps: &GatewayDeps, batch: Vec<PendingQuery>, time_us: u64) -> Comp
     while now < began + BATCH_TIME
         && let Some(query) = batch.next()
     {
-        let outcome = runner.answer(query.session, query.client, &query.payload);
+        let outcome = runner.answer(query.session, &query.asker, &query.payload);
         now = deps.driver.now();
         observe(&durations, now.saturating_duration_since(query.arrived_at));
         if let Outcome::Success { payload } | Outcome::ApplicationError { payload, .. } = &outcome {
@@ -199,7 +199,7 @@ mod tests {
         PendingQuery {
             connection: ConnectionId(connection),
             session: None,
-            client: None,
+            asker: Asker::Client(None),
             correlation: Correlation::V2(1),
             payload: Vec::new(),
             arrived_at,

@@ -2,7 +2,7 @@
 //! version 1.
 
 use quorate_protocol::v2::{
-    ClientMessage, Outcome, RejectReason, ServerMessage, SessionCloseReason,
+    ClientMessage, Outcome, RejectReason, ServerMessage, SessionCloseReason, UserMessage,
 };
 use quorate_protocol::{
     CreationKey, DecodeError, NodeId, SessionId, SessionSecret, Version, v1, v2,
@@ -12,6 +12,7 @@ use quorate_protocol::{
 #[derive(Debug)]
 pub(super) enum Request {
     Message(ClientMessage),
+    ForUser(UserMessage),
     /// A query of version 1 has no counterpart in version 2, because its correlation is a text.
     QueryV1 {
         correlation: String,
@@ -30,7 +31,11 @@ pub(super) enum Correlation {
 pub(super) fn decode(version: Version, frame: &[u8]) -> Result<Option<Request>, DecodeError> {
     match version {
         Version::V1 => v1::ClientMessage::decode(frame).map(from_v1),
-        Version::V2 => ClientMessage::decode(frame).map(|message| Some(Request::Message(message))),
+        Version::V2 => match ClientMessage::decode(frame) {
+            Err(DecodeError::UnknownTag { .. }) => UserMessage::decode(frame).map(Request::ForUser),
+            decoded => decoded.map(Request::Message),
+        }
+        .map(Some),
     }
 }
 

@@ -21,6 +21,7 @@ use crate::limits::{ApiLimits, Counted};
 use crate::problem::Problem;
 use crate::server::{ByteStream, ConnectionServer, Handshake, HttpServer, ServerOptions};
 use crate::streams::Streams;
+use crate::users::{UserOptions, Users};
 
 /// A connection ends if the client takes no data for this long. Otherwise this node would keep the session
 /// of a dead reader alive for a quarter of an hour.
@@ -44,9 +45,12 @@ pub struct ApiOptions {
     /// stands for all its ports.
     pub origins: Vec<String>,
     pub clients: Clients,
+    pub users: UserOptions,
     /// Certificate for encrypted connections. `None` for connections without encryption.
     pub tls: Option<watch::Receiver<Tls>>,
     pub limits: ApiLimits,
+    /// Live queries of all streams together.
+    pub live_queries_max: usize,
     pub metrics: Arc<Metrics>,
     /// Becomes true when the node stops. Streams end then, and requests get a few more seconds.
     pub stopping: watch::Receiver<bool>,
@@ -68,6 +72,7 @@ pub struct Api {
     pub(crate) answer_time: Duration,
     /// Bytes that the bodies of further requests may have.
     pub(crate) body_bytes: Semaphore,
+    pub(crate) users: Users,
     started: OnceLock<StartedApi>,
 }
 
@@ -77,6 +82,7 @@ pub(crate) struct StartedApi {
     pub(crate) leader: LeaderClient,
     pub(crate) streams: Streams,
     pub(crate) stale_queries: Arc<Semaphore>,
+    pub(crate) live_places: Arc<Semaphore>,
 }
 
 impl Api {
@@ -84,7 +90,16 @@ impl Api {
         let (log_limit, body_bytes) =
             (RateLimit::new(1, driver.now()), Semaphore::new(BODY_BYTES_TOTAL));
         let answer_time = calls::ANSWER_TIME_MAX;
-        Self { options, driver, log_limit, answer_time, body_bytes, started: OnceLock::new() }
+        let users = Users::start(&options.users, options.limits, &options.metrics, &driver);
+        Self {
+            options,
+            driver,
+            log_limit,
+            answer_time,
+            body_bytes,
+            users,
+            started: OnceLock::new(),
+        }
     }
 
     /// Serves requests from now on. Before, they are answered with status 503.
@@ -92,8 +107,10 @@ impl Api {
         let leader = LeaderClient::new(cluster.clone());
         let streams = Streams::new(&cluster, self.options.limits);
         let stale_queries = Arc::new(Semaphore::new(STALE_QUERIES_MAX));
+        let live_places = Arc::new(Semaphore::new(self.options.live_queries_max));
         // A node starts once.
-        let _ = self.started.set(StartedApi { cluster, leader, streams, stale_queries });
+        let _ =
+            self.started.set(StartedApi { cluster, leader, streams, stale_queries, live_places });
     }
 
     /// Returns true if a client still has the rights that it had.
@@ -302,8 +319,10 @@ mod tests {
             own_name: "localhost".to_owned(),
             origins: vec![PAGE.to_owned()],
             clients: Arc::new(|_| Ok(None)),
+            users: UserOptions { accepts_test_users: true, ..UserOptions::default() },
             tls: None,
             limits,
+            live_queries_max: 0,
             metrics: Arc::default(),
             stopping,
         };
@@ -343,6 +362,16 @@ mod tests {
             assert!(response.ends_with(end), "{path} {headers}: {response}");
             assert!(response.contains("application/problem+json"), "{response}");
         }
+    }
+
+    #[tokio::test]
+    async fn token_of_a_test_user_does_not_let_a_foreign_name_in() {
+        let (server, _api, _stop) = start(ApiLimits::new(1)).await;
+        let mut stream = TcpStream::connect(server.address()).await.unwrap();
+        let head =
+            "POST /v1/call HTTP/1.0\r\nhost: evil.example\r\nauthorization: Bearer dev:ann\r\n\r\n";
+        stream.write_all(head.as_bytes()).await.unwrap();
+        assert!(response(stream).await.contains("foreign-host"));
     }
 
     #[tokio::test]

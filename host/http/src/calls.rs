@@ -9,17 +9,21 @@ use axum::response::Response;
 use quorate_core::module::{ModuleHash, Trap};
 use quorate_core::records::half_hash;
 use quorate_core::state::StateView;
+use quorate_core::user;
 use quorate_engine::PayloadKind;
-use quorate_protocol::v2::{ClientMessage, Consistency, KeyLifetime, Outcome, SessionClaim};
+use quorate_protocol::v2::{
+    ClientMessage, Consistency, KeyLifetime, Outcome, SessionClaim, UserMessage,
+};
 use quorate_protocol::{SessionId, SessionSecret};
 use quorate_runtime::drive::Driver;
 
-use crate::api::{Api, ApiClient, StartedApi};
+use crate::api::{Api, StartedApi};
 use crate::cluster::Cluster;
 use crate::leader_client::{Attempts, LeaderAnswer, RequestError};
 use crate::payloads::{EncodeError, RequestJson};
 use crate::problem::{Applied, EarlierSender, Problem};
 use crate::routes::ApiRequest;
+use crate::sender::Sender;
 
 /// Time in which the leader must answer.
 pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
@@ -35,34 +39,48 @@ const MODULE_HEADER: HeaderName = HeaderName::from_static("quorate-module");
 
 /// Runs a command.
 pub(crate) async fn call(api: &Api, request: &ApiRequest<'_>) -> Result<Response, Problem> {
-    let ApiRequest { client, name, headers, body, .. } = *request;
-    client.require(|caller| caller.may_command)?;
+    let ApiRequest { sender, name, headers, body, .. } = *request;
+    sender.require(|caller| caller.may_command)?;
+    if let Some(user) = sender.user() {
+        api.users.quotas.count_command(user)?;
+    }
     let StartedApi { cluster, leader, .. } = api.started()?;
-    let request = RequestJson::read(PayloadKind::Command, name, body)?;
+    let request = RequestJson::read(PayloadKind::Command, name, body)?.of(sender);
     let key = IdempotencyKey::read(headers, &cluster.driver)?;
     let session = read_session(headers)?;
     let fingerprint = half_hash(request.json.as_bytes());
     let (lifetime, key_hash) = (key.lifetime, key.hash);
-    let make_message = |correlation, module: ModuleHash, payload| ClientMessage::KeyedCommand {
-        correlation,
-        key: key_hash,
-        lifetime,
-        fingerprint,
-        module: module.0,
-        session,
-        payload,
+    let make_message = |correlation, ModuleHash(module), payload| match sender {
+        Sender::Client(_) => {
+            let key = key_hash;
+            ClientMessage::KeyedCommand {
+                correlation,
+                key,
+                lifetime,
+                fingerprint,
+                module,
+                session,
+                payload,
+            }
+            .encode()
+        }
+        Sender::User(user) => {
+            let (key, user) = (user::idempotency_key(key_hash, &user.id), user.json.to_string());
+            UserMessage::Command { correlation, key, lifetime, fingerprint, module, user, payload }
+                .encode()
+        }
     };
     let expired = api.after(api.answer_time, STOP_TIME_MAX);
     let Attempts { result, is_one_lost } =
-        leader.request(client.name(), expired, &request, make_message).await;
+        leader.request(sender.connection().as_deref(), expired, &request, make_message).await;
     let result = match result {
         Ok(LeaderAnswer { index, outcome }) => {
             // Only these outcomes come from a look at the idempotency key.
             if index > 0 || outcome == Outcome::Conflict {
-                let payload = success(cluster, outcome).await;
+                let payload = success_for(sender, cluster, outcome).await;
                 payload.map(|payload| (index, payload)).map_err(Problem::covering_all_attempts)
             } else {
-                success(cluster, outcome).await.map(|payload| (index, payload))
+                success_for(sender, cluster, outcome).await.map(|payload| (index, payload))
             }
         }
         Err(RequestError::Refused(problem)) => Err(problem),
@@ -93,10 +111,10 @@ pub(crate) async fn call(api: &Api, request: &ApiRequest<'_>) -> Result<Response
 
 /// Runs a query. With `?stale` this node answers, from the data that it has.
 pub(crate) async fn query(api: &Api, request: &ApiRequest<'_>) -> Result<Response, Problem> {
-    let ApiRequest { client, name, params, body, .. } = *request;
-    client.require(|caller| caller.may_query)?;
+    let ApiRequest { sender, name, params, body, .. } = *request;
+    sender.require(|caller| caller.may_query)?;
     let StartedApi { cluster, leader, .. } = api.started()?;
-    let request = RequestJson::read(PayloadKind::Query, name, body)?;
+    let request = RequestJson::read(PayloadKind::Query, name, body)?.of(sender);
     let is_stale = match params {
         None | Some("" | "stale=false") => false,
         Some("stale" | "stale=true") => true,
@@ -106,40 +124,54 @@ pub(crate) async fn query(api: &Api, request: &ApiRequest<'_>) -> Result<Respons
     };
     let result = if is_stale {
         match cluster.encode(&request).await {
-            Ok((_, payload)) => Ok(Box::pin(stale_answer(api.started()?, client, payload)).await),
+            Ok((_, payload)) => Ok(Box::pin(stale_answer(api.started()?, sender, payload)).await),
             Err(EncodeError::Refused(problem)) => Err(RequestError::Refused(problem)),
             Err(EncodeError::NotNow(reason)) => Err(RequestError::NoAnswer(reason)),
         }
     } else {
         let consistency = Consistency::Linearizable;
-        let make_message =
-            |correlation, _, payload| ClientMessage::Query { correlation, consistency, payload };
+        let make_message = |correlation, _, payload| match sender {
+            Sender::Client(_) => {
+                ClientMessage::Query { correlation, consistency, payload }.encode()
+            }
+            Sender::User(user) => {
+                UserMessage::Query { correlation, user: user.json.to_string(), payload }.encode()
+            }
+        };
         let expired = api.after(api.answer_time, STOP_TIME_MAX);
-        leader.request(client.name(), expired, &request, make_message).await.result
+        leader.request(sender.connection().as_deref(), expired, &request, make_message).await.result
     };
     let LeaderAnswer { index, outcome } = result.map_err(|error| match error {
         RequestError::Refused(problem) => problem,
         RequestError::NoAnswer(reason) => api.gave_up(&reason),
     })?;
-    let payload = success(cluster, outcome).await?;
-    let json = cluster.decode(PayloadKind::Answer, payload, Some(index)).await;
-    let json = json.map_err(|error| {
-        let title = "the answer cannot be shown as JSON";
-        Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "no-json", title, error)
-    })?;
-    Ok(answer(cluster, index, json))
+    Ok(answer(cluster, index, answer_json(cluster, sender, index, outcome).await?))
 }
 
-async fn stale_answer(api: &StartedApi, client: &ApiClient, payload: Vec<u8>) -> LeaderAnswer {
+/// Returns the JSON of the answer to a query over the data at `index`.
+pub(crate) async fn answer_json(
+    cluster: &Cluster,
+    sender: &Sender,
+    index: u64,
+    outcome: Outcome,
+) -> Result<String, Problem> {
+    let payload = success_for(sender, cluster, outcome).await?;
+    cluster.decode(PayloadKind::Answer, payload, Some(index)).await.map_err(|error| {
+        let title = "the answer cannot be shown as JSON";
+        Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "no-json", title, error)
+    })
+}
+
+async fn stale_answer(api: &StartedApi, sender: &Sender, payload: Vec<u8>) -> LeaderAnswer {
     let cluster = &api.cluster;
     let thread = Arc::clone(&api.stale_queries).acquire_owned().await;
     let view = cluster.state.view();
     let index = view.applied_index();
     let view: Arc<dyn StateView> = view;
-    let (queries, client) = (cluster.queries.clone(), client.name().map(str::to_owned));
+    let (queries, asker) = (cluster.queries.clone(), sender.asker());
     let run = move || {
         let _thread = thread;
-        queries.over(&view, index, 0).answer(None, client, &payload)
+        queries.over(&view, index, 0).answer(None, &asker, &payload)
     };
     LeaderAnswer { index, outcome: cluster.driver.blocking(run).await }
 }
@@ -154,6 +186,22 @@ pub(crate) fn unavailable(reason: &str) -> Problem {
     Problem::new(status, "unavailable", "the cluster cannot do this now", reason)
 }
 
+pub(crate) fn closed_to_users() -> Problem {
+    Problem::forbidden("the module is not open to users")
+}
+
+/// Like [`success`], for an outcome that may be that of a user.
+async fn success_for(
+    sender: &Sender,
+    cluster: &Cluster,
+    outcome: Outcome,
+) -> Result<Vec<u8>, Problem> {
+    if sender.user().is_some() && outcome == (Outcome::Trapped { code: Trap::NoSuchExport as u8 }) {
+        return Err(closed_to_users());
+    }
+    success(cluster, outcome).await
+}
+
 /// Returns the payload of a successful outcome.
 pub(crate) async fn success(cluster: &Cluster, outcome: Outcome) -> Result<Vec<u8>, Problem> {
     Err(match outcome {
@@ -163,10 +211,14 @@ pub(crate) async fn success(cluster: &Cluster, outcome: Outcome) -> Result<Vec<u
             let json = Box::pin(cluster.decode(PayloadKind::ApplicationError, payload, None)).await;
             // The errors of Rust modules are texts.
             let detail = json.ok().map(|json| serde_json::from_str(&json).unwrap_or(json));
-            let title = "the module refused this";
-            let status = StatusCode::UNPROCESSABLE_ENTITY;
-            Problem::new(status, "application-error", title, detail.as_ref().unwrap_or(&text))
-                .module_error(code, &text)
+            let detail = detail.as_ref().unwrap_or(&text);
+            let problem = if code == user::FORBIDDEN {
+                Problem::forbidden(detail)
+            } else {
+                let title = "the module refused this";
+                Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "application-error", title, detail)
+            };
+            problem.module_error(code, &text)
         }
         Outcome::Trapped { code } => {
             let trap = Trap::from_code(code).map_or("unknown", Trap::slug);

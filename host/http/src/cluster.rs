@@ -7,7 +7,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use quorate_client::curve::SecretKey;
 use quorate_client::{CurveTransport, NodeConnection, PlainTransport, Transport, TransportError};
+use quorate_core::{levels, query};
 use quorate_gateway::converter::Converter;
+use quorate_gateway::live_queries::LiveQueries;
 use quorate_gateway::module_queries::Queries;
 use quorate_protocol::v2::ClientMessage;
 use quorate_raft::Consensus;
@@ -29,6 +31,7 @@ pub struct Cluster {
     pub converter: Converter,
     /// Answers stale queries.
     pub queries: Queries,
+    pub live_queries: LiveQueries,
     pub state: StateStore,
     pub apply_status: Arc<ApplyStatus>,
     /// `None` if connections are not encrypted.
@@ -68,6 +71,11 @@ impl Cluster {
         let Some((index, _)) = heard else { return false };
         self.wait_until_applied(index).await;
         true
+    }
+
+    /// Returns true if all members can serve users.
+    pub(crate) fn supports_users(&self) -> bool {
+        query::levels(&*self.state.view()).is_ok_and(|levels| levels.core >= levels::USERS)
     }
 
     /// Returns the client address of the leader, if this node knows it.

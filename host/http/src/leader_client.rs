@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use quorate_client::{NodeConnection, Transport as _};
 use quorate_core::module::ModuleHash;
 use quorate_engine::PayloadKind;
-use quorate_protocol::v2::{ClientMessage, Outcome, Revision, ServerMessage};
+use quorate_protocol::v2::{Outcome, Revision, ServerMessage};
 use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
 use tokio::sync::{mpsc, oneshot};
@@ -27,6 +27,9 @@ const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
 const NO_LEADER: &str = "the cluster has no leader";
 const SILENT: &str = "the leader does not answer";
 pub(crate) const BEHIND: &str = "this node is behind the leader";
+
+/// An encoded message.
+type Frame = Result<Vec<u8>, quorate_protocol::EncodeError>;
 
 /// Answer of the leader.
 #[derive(Debug)]
@@ -107,7 +110,7 @@ impl LeaderClient {
         client: Option<&str>,
         expired: impl Future<Output = ()>,
         request: &RequestJson,
-        make_message: impl Fn(u64, ModuleHash, Vec<u8>) -> ClientMessage + Send + Sync,
+        make_message: impl Fn(u64, ModuleHash, Vec<u8>) -> Frame + Send + Sync,
     ) -> Attempts {
         let mut progress = Progress { reason: BEHIND.into(), ..Progress::default() };
         let result = tokio::select! {
@@ -129,7 +132,7 @@ impl LeaderClient {
         &self,
         client: Option<&str>,
         request: &RequestJson,
-        make_message: &(impl Fn(u64, ModuleHash, Vec<u8>) -> ClientMessage + Send + Sync),
+        make_message: &(impl Fn(u64, ModuleHash, Vec<u8>) -> Frame + Send + Sync),
         progress: &mut Progress,
     ) -> Result<LeaderAnswer, Problem> {
         let mut pause = PAUSE_MIN;
@@ -162,7 +165,7 @@ impl LeaderClient {
     async fn attempt(
         &self,
         client: Option<&str>,
-        message: impl FnOnce(u64) -> ClientMessage,
+        message: impl FnOnce(u64) -> Frame,
         progress: &mut Progress,
     ) -> Result<LeaderAnswer, FailedAttempt> {
         let driver = &self.cluster.driver;
@@ -292,10 +295,7 @@ impl Connection {
     }
 
     /// Sends the message that `message` makes with a correlation number.
-    async fn ask(
-        &self,
-        message: impl FnOnce(u64) -> ClientMessage,
-    ) -> Result<LeaderAnswer, FailedAttempt> {
+    async fn ask(&self, message: impl FnOnce(u64) -> Frame) -> Result<LeaderAnswer, FailedAttempt> {
         let (reply, answer) = oneshot::channel();
         let correlation = {
             let mut waiting = self.waiting();
@@ -307,7 +307,7 @@ impl Connection {
             waiting.requests.insert(correlation, reply);
             correlation
         };
-        let frame = message(correlation).encode().map_err(FailedAttempt::not_sent)?;
+        let frame = message(correlation).map_err(FailedAttempt::not_sent)?;
         let lost = || FailedAttempt::lost("the connection to the leader has ended");
         self.outgoing.send(frame).await.map_err(|_| lost())?;
         answer.await.map_err(|_| lost())

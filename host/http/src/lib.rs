@@ -3,7 +3,7 @@
 //! Every node serves the API as a client of the cluster: it sends commands and queries to the leader over
 //! the client protocol. So it does not matter which node a program uses.
 //!
-//! [`server`] and [`cors`] also serve the admin API.
+//! [`server`] and [`cors`] also serve the admin API, and backups use [`outbound`].
 //!
 //! This crate is internal: its API may change in any release.
 
@@ -13,13 +13,17 @@ mod cluster;
 pub mod cors;
 mod leader_client;
 mod limits;
+mod live;
+pub mod outbound;
 mod payloads;
 mod problem;
 mod routes;
 mod schema;
+mod sender;
 pub mod server;
 mod shared_connections;
 mod streams;
+pub mod users;
 
 pub use api::{Api, ApiOptions, Clients, SimulatedApi, serve};
 pub use cluster::{Cluster, ClusterKey};

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use quorate_core::module::ModuleHash;
+use quorate_core::module::{Export, ModuleHash};
 use quorate_core::stored_modules;
 use quorate_engine::PayloadKind;
 use quorate_gateway::converter::ConversionError;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use serde_json::value::RawValue;
 
-use crate::calls::too_large;
+use crate::calls::{closed_to_users, too_large};
 use crate::cluster::Cluster;
 use crate::problem::Problem;
+use crate::sender::Sender;
 
 /// Pause before a busy node is asked again for the JSON of a payload.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
@@ -38,6 +39,7 @@ pub(crate) struct RequestJson {
     pub(crate) json: String,
     /// Another spelling of a request without fields. Modules take either `"name"` or `{"name":{}}`.
     other_json: Option<String>,
+    is_of_user: bool,
 }
 
 impl RequestJson {
@@ -67,7 +69,12 @@ impl RequestJson {
             None => name.is_some().then(|| spell(Some("{}"))),
             Some(_) => inner.is_some_and(|inner| inner.trim().is_empty()).then(|| spell(None)),
         };
-        Ok(Self { kind, name: name.map(str::to_owned), json: spell(fields), other_json })
+        let json = spell(fields);
+        Ok(Self { kind, name: name.map(str::to_owned), json, other_json, is_of_user: false })
+    }
+
+    pub(crate) fn of(self, sender: &Sender) -> Self {
+        Self { is_of_user: sender.user().is_some(), ..self }
     }
 }
 
@@ -113,6 +120,16 @@ impl Cluster {
                 Err(ConversionError::Refused(_)) => {}
                 other => converted = other,
             }
+        }
+        // Before any other error, so that a user learns nothing about such a module. The command does not reach
+        // the log either.
+        let export = if request.kind == PayloadKind::Query {
+            Export::UserQuery
+        } else {
+            Export::UserCommand
+        };
+        if request.is_of_user && self.converter.lacks_export(&view, export) {
+            return Err(EncodeError::Refused(closed_to_users()));
         }
         let converted = converted.map_err(|error| match error {
             ConversionError::Refused(reason) => EncodeError::Refused(request.refused(&reason)),
@@ -161,7 +178,13 @@ impl Cluster {
 
 impl RequestJson {
     fn refused(&self, reason: &str) -> Problem {
-        let reason = &self.with_field(reason);
+        let reason = &match reason.split_once(", expected") {
+            // The rest lists all commands or queries, also those that are closed to users.
+            Some((start, _)) if self.is_of_user && start.contains("unknown variant") => {
+                start.to_owned()
+            }
+            _ => self.with_field(reason),
+        };
         // serde's message for a Rust module.
         let unknown = self.name.as_ref().map(|name| format!("unknown variant `{name}`"));
         if unknown.is_some_and(|unknown| reason.contains(&unknown)) {
@@ -229,6 +252,17 @@ mod tests {
         assert_eq!(json(None, r#" {"add":5} "#).as_deref(), Some(r#"{"add":5}"#));
         assert_eq!(json(None, "").as_deref(), Some("null"));
         assert_eq!(json(Some("add"), "5}, {"), None);
+    }
+
+    #[test]
+    fn user_gets_no_list_of_all_commands() {
+        let request = RequestJson::read(PayloadKind::Command, Some("x"), b"").unwrap();
+        let problem = |is_of_user| {
+            let request = RequestJson { is_of_user, ..request.clone() };
+            format!("{:?}", request.refused("unknown variant `x`, expected `pay` or `purge`"))
+        };
+        assert!(problem(false).contains("purge"));
+        assert!(problem(true).contains("unknown-command") && !problem(true).contains("purge"));
     }
 
     #[test]

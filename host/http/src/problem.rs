@@ -2,12 +2,17 @@
 //! applied.
 
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+
+const TYPE_PREFIX: &str = "urn:quorate:";
+/// Errors of the SDK about the stored data. Their messages may have keys and values.
+const DATA_ERRORS: RangeInclusive<u32> = 0xffff_0002..=0xffff_000b;
 
 /// Tells a client if its command has taken effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -86,7 +91,7 @@ impl Problem {
         detail: impl Display,
     ) -> Self {
         Self {
-            kind: format!("urn:quorate:{slug}"),
+            kind: format!("{TYPE_PREFIX}{slug}"),
             status,
             title,
             detail: detail.to_string(),
@@ -102,6 +107,33 @@ impl Problem {
     pub(crate) fn invalid(detail: impl Display) -> Self {
         let title = "the request is not valid";
         Self::new(StatusCode::BAD_REQUEST, "invalid-request", title, detail)
+    }
+
+    pub(crate) fn unauthorized(detail: impl Display) -> Self {
+        let title = "the token is missing or wrong";
+        Self::new(StatusCode::UNAUTHORIZED, "unauthorized", title, detail)
+    }
+
+    pub(crate) fn forbidden(detail: impl Display) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "forbidden", "the user may not do this", detail)
+    }
+
+    pub(crate) fn slug(&self) -> &str {
+        &self.kind[TYPE_PREFIX.len()..]
+    }
+
+    /// Replaces a detail that may name addresses, files, traps or stored data. Users get such problems.
+    pub(crate) fn without_internals(self) -> Self {
+        let detail = match self.status {
+            _ if self.code.is_some_and(|code| DATA_ERRORS.contains(&code)) => {
+                "`code` names the cause"
+            }
+            StatusCode::SERVICE_UNAVAILABLE if self.slug() != "too-many-users" => "try again later",
+            StatusCode::GATEWAY_TIMEOUT => "send a command again with its Idempotency-Key",
+            StatusCode::INTERNAL_SERVER_ERROR => "the details are not shown to users",
+            _ => return self,
+        };
+        Self { detail: detail.to_owned(), ..self }
     }
 
     pub(crate) fn applied(self, applied: Applied) -> Self {
@@ -146,8 +178,11 @@ impl IntoResponse for Problem {
         let headers = response.headers_mut();
         let content_type = HeaderValue::from_static("application/problem+json");
         headers.insert(header::CONTENT_TYPE, content_type);
-        if status == StatusCode::SERVICE_UNAVAILABLE {
+        if matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
             headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         response
     }
@@ -156,6 +191,19 @@ impl IntoResponse for Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn users_see_neither_addresses_nor_stored_data() {
+        let detail = |status, code: Option<u32>| {
+            let problem = Problem { code, ..Problem::new(status, "any", "title", "secret") };
+            problem.without_internals().detail
+        };
+        for status in [500, 503, 504] {
+            assert_ne!(detail(StatusCode::from_u16(status).unwrap(), None), "secret");
+        }
+        assert_ne!(detail(StatusCode::UNPROCESSABLE_ENTITY, Some(0xffff_0002)), "secret");
+        assert_eq!(detail(StatusCode::UNPROCESSABLE_ENTITY, Some(7)), "secret");
+    }
 
     #[test]
     fn named_error_keeps_its_exact_fields() {

@@ -18,8 +18,10 @@ use tokio::sync::SemaphorePermit;
 use crate::api::{Api, ApiClient, ApiOptions};
 use crate::limits::ApiLimits;
 use crate::problem::{Applied, EarlierSender, Problem};
+use crate::sender::Sender;
 use crate::server::{Handler, REQUEST_TIME_MAX};
-use crate::{calls, cors, schema, streams};
+use crate::users::Use;
+use crate::{calls, cors, live, schema, streams};
 
 /// Replaces the rest of a request's time when the node stops. The server waits a little longer.
 const STOP_TIME_MAX: Duration = Duration::from_millis(2500);
@@ -28,7 +30,7 @@ pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
 
 /// A request that has passed the checks.
 pub(crate) struct ApiRequest<'a> {
-    pub(crate) client: &'a ApiClient,
+    pub(crate) sender: &'a Sender,
     /// The name of a command or query in the path, if it has one.
     pub(crate) name: Option<&'a str>,
     /// The part of the URL after `?`.
@@ -41,6 +43,7 @@ pub(crate) struct ApiRequest<'a> {
 enum Route {
     Call,
     Query,
+    Live,
     Stream,
     Ack,
     Close,
@@ -60,6 +63,7 @@ impl Route {
             (_, Some("")) => return None,
             ("call", _) => Self::Call,
             ("query", _) => Self::Query,
+            ("live", _) => Self::Live,
             ("stream", _) => Self::Stream,
             ("ack", None) => Self::Ack,
             ("close", None) => Self::Close,
@@ -67,6 +71,13 @@ impl Route {
             _ => return None,
         };
         segments.next().is_none().then_some((route, name))
+    }
+
+    fn is_open_to_users(self) -> bool {
+        match self {
+            Self::Call | Self::Query | Self::Live => true,
+            Self::Stream | Self::Ack | Self::Close | Self::Schema | Self::OpenApi => false,
+        }
     }
 
     /// Returns the value of the header `Allow`.
@@ -78,7 +89,7 @@ impl Route {
 /// Returns the part of the path after `/v1/`, if it names a route that has metrics of its own.
 fn metrics_label(uri: &Uri) -> &'static str {
     let name = uri.path().strip_prefix("/v1/").and_then(|path| path.split('/').next());
-    let routes = ["call", "query", "stream", "ack", "close"];
+    let routes = ["call", "query", "live", "stream", "ack", "close"];
     routes.into_iter().find(|route| Some(*route) == name).unwrap_or("other")
 }
 
@@ -115,39 +126,59 @@ fn token(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
 }
 
-/// Refuses clients with a wrong token, and web pages except those that the operator has allowed. Limits the time of
+/// Refuses senders with a wrong token, and web pages except those that the operator has allowed. Limits the time of
 /// all other requests.
 async fn check_sender(api: &Arc<Api>, head: &Parts, body: Incoming, is_surplus: bool) -> Response {
     let ApiOptions { own_name, origins, clients, .. } = &api.options;
     let token = token(&head.headers);
     let caller = clients(token);
-    // Without keys, a node accepts every token.
-    let has_own_token = token.is_some() && caller != Ok(None);
+    let is_test_user = token.is_some_and(|token| api.users.is_test_token(token));
+    // Without keys, a node accepts every token. And every page knows those of test users.
+    let has_own_token = token.is_some() && caller != Ok(None) && !is_test_user;
     if let Err(problem) = cors::check_page(&head.headers, has_own_token, own_name, origins) {
         return problem.into_response();
     }
     let origin = head.headers.get(header::ORIGIN);
-    let mut response = match caller {
-        _ if origin.is_some() && head.method == Method::OPTIONS => cors::preflight(),
-        Ok(caller) => {
-            let client = ApiClient { caller, token: token.map(str::to_owned) };
-            let response = tokio::select! {
-                biased;
-                response = route(api, &client, head, body, is_surplus) => response,
-                () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
-            };
-            response.into_response()
-        }
-        Err(reason) => {
-            let (status, title) = (StatusCode::UNAUTHORIZED, "the token is missing or wrong");
-            let problem = Problem::new(status, "unauthorized", title, reason);
-            ([(header::WWW_AUTHENTICATE, "Bearer")], problem).into_response()
+    let mut response = if origin.is_some() && head.method == Method::OPTIONS {
+        cors::preflight()
+    } else {
+        let sender = match (token, caller) {
+            (Some(token), caller)
+                if is_test_user || (caller.is_err() && api.users.may_accept(token)) =>
+            {
+                Box::pin(identify_user(api, token)).await
+            }
+            (_, Ok(caller)) => {
+                Ok(Sender::Client(ApiClient { caller, token: token.map(str::to_owned) }))
+            }
+            (_, Err(reason)) => Err(Problem::unauthorized(reason)),
+        };
+        match sender {
+            Ok(sender) => {
+                let response = tokio::select! {
+                    biased;
+                    response = route(api, &sender, head, body, is_surplus) => response,
+                    () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
+                };
+                response.map_err(|problem| sender.visible(problem)).into_response()
+            }
+            Err(problem) => problem.into_response(),
         }
     };
     if let Some(origin) = origin {
         cors::allow(origin.clone(), &mut response);
     }
     response
+}
+
+async fn identify_user(api: &Api, token: &str) -> Result<Sender, Problem> {
+    let user = api.users.identify(token).await?;
+    if !api.started()?.cluster.supports_users() {
+        return Err(calls::unavailable(
+            "users need a newer release on some nodes, or the cluster is starting",
+        ));
+    }
+    Ok(Sender::User(user))
 }
 
 fn took_too_long() -> Problem {
@@ -159,12 +190,15 @@ fn took_too_long() -> Problem {
 /// Passes a request to the handler of its path.
 async fn route(
     api: &Arc<Api>,
-    client: &ApiClient,
+    sender: &Sender,
     head: &Parts,
     body: Incoming,
     is_surplus: bool,
 ) -> Result<Response, Problem> {
-    let (body, _memory) = receive_body(api, body).await?;
+    let quotas = &api.users.quotas;
+    let _place = sender.user().map(|user| quotas.take(user, Use::Request)).transpose()?;
+    let bytes_max = sender.user().map_or(BODY_BYTES_MAX, |_| quotas.limits.body_bytes);
+    let (body, _memory) = receive_body(api, body, bytes_max).await?;
     // Only now, because closing a connection with unread bytes can destroy the response.
     if is_surplus {
         let ApiLimits { streams, calls, .. } = api.limits();
@@ -173,10 +207,13 @@ async fn route(
         return Err(api.refuse_at_limit("too-many-connections", title, &detail));
     }
     let (route, name) = Route::of(head.uri.path()).ok_or_else(|| {
-        let paths = "the paths are /v1/call, /v1/query, /v1/stream, /v1/ack, /v1/close, /v1/schema \
-                     and /openapi.json";
+        let paths = "the paths are /v1/call, /v1/query, /v1/live, /v1/stream, /v1/ack, /v1/close, \
+                     /v1/schema and /openapi.json";
         Problem::new(StatusCode::NOT_FOUND, "not-found", "no such path", paths)
     })?;
+    if !route.is_open_to_users() || head.headers.contains_key(calls::SESSION_HEADER) {
+        sender.client()?;
+    }
     if !route.methods().split(',').any(|method| head.method == method) {
         let title = "the path does not accept this method";
         let detail = "use POST, or GET for /v1/schema and /openapi.json";
@@ -187,11 +224,12 @@ async fn route(
     let name = name.map(|name| percent_decode_str(name).decode_utf8()).transpose();
     let name = name.map_err(|_| Problem::invalid("the name in the path is not UTF-8"))?;
     let (name, params, headers) = (name.as_deref(), head.uri.query(), &head.headers);
-    let request = &ApiRequest { client, name, params, headers, body: &body };
+    let request = &ApiRequest { sender, name, params, headers, body: &body };
     // Other handlers than these two are boxed, because the largest one decides the size of this future.
     match route {
         Route::Call => calls::call(api, request).await,
         Route::Query => calls::query(api, request).await,
+        Route::Live => Box::pin(live::open(Arc::clone(api), request)).await,
         Route::Stream => Box::pin(streams::open(Arc::clone(api), request)).await,
         Route::Ack => Ok(streams::acknowledge(api, request.body)?.into_response()),
         Route::Close => Ok(Box::pin(streams::close(api, request)).await?.into_response()),
@@ -204,13 +242,14 @@ async fn route(
 async fn receive_body(
     api: &Api,
     body: Incoming,
+    bytes_max: usize,
 ) -> Result<(Vec<u8>, Option<SemaphorePermit<'_>>), Problem> {
     let mut frames = Body::new(body).into_data_stream();
     let (mut body, mut reserved) = (Vec::new(), None::<SemaphorePermit<'_>>);
     while let Some(frame) = frames.next().await {
         let frame: Bytes = frame.map_err(Problem::invalid)?;
-        if body.len() + frame.len() > BODY_BYTES_MAX {
-            return Err(calls::too_large(format!("at most {BODY_BYTES_MAX} bytes are allowed")));
+        if body.len() + frame.len() > bytes_max {
+            return Err(calls::too_large(format!("at most {bytes_max} bytes are allowed")));
         }
         let bytes = api.body_bytes.try_acquire_many(frame.len() as u32).map_err(|_| {
             let detail = "other requests need the memory";

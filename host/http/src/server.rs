@@ -10,7 +10,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{HeaderValue, Request, header};
 use axum::response::Response;
-use futures::FutureExt as _;
+use futures::future::{Either, pending, ready};
+use futures::{FutureExt as _, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
@@ -19,7 +20,7 @@ use hyper_util::service::TowerToHyperService;
 use parking_lot::Mutex;
 use quorate_runtime::drive::{Driver, TaskHandle};
 use quorate_zmtp::{AddressCounts, AddressSlot, RateLimit};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf, ReadHalf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf, ReadHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
@@ -69,6 +70,11 @@ impl<Peer: Clone + Send + Sync + 'static> Handler<Peer> for TimedRouter {
         }
     }
 }
+
+/// Extension of a response with an event stream. The server writes such a response by itself, and ends the body by
+/// closing the connection. This frees the buffers of hyper, which would be most of the memory of an idle stream.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Detached;
 
 /// A connection, encrypted or not.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -264,11 +270,12 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
     pub(crate) async fn serve(self, stream: Box<dyn ByteStream>, peer: H::Peer, is_surplus: bool) {
         let (handler, peer) = (&self.handler, &peer);
         let (driver, options, stopping) = (&self.driver, &self.options, &self.stopping);
-        let (reader, writer) = tokio::io::split(stream);
+        let (reader, mut writer) = tokio::io::split(stream);
         let reader = &SharedReader(Arc::new(Mutex::new(reader)));
-        let streaming = &Notify::new();
+        let (streaming, detaching) = (&Notify::new(), &Notify::new());
+        let detached = &Mutex::new(None);
         let service = service_fn(|request| {
-            handler.handle(request, peer, is_surplus).map(move |mut response| {
+            handler.handle(request, peer, is_surplus).then(move |mut response| {
                 let headers = response.headers_mut();
                 let content_type = headers.get(header::CONTENT_TYPE);
                 let is_stream = content_type.is_some_and(|kind| kind == "text/event-stream");
@@ -282,36 +289,81 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
                 if is_stream || is_surplus || *stopping.borrow() {
                     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
                 }
-                Ok::<_, std::convert::Infallible>(response)
+                if response.extensions().get::<Detached>().is_none() {
+                    return Either::Left(ready(Ok::<_, std::convert::Infallible>(response)));
+                }
+                *detached.lock() = Some(response);
+                detaching.notify_one();
+                Either::Right(pending())
             })
         });
         let reader_has_gone = async {
             streaming.notified().await;
             reader.ended().await;
         };
-        let connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(HEADER_TIME_MAX)
-            .max_buf_size(BUFFER_BYTES_MAX)
-            .half_close(options.answers_half_closed)
-            .serve_connection(TokioIo::new(tokio::io::join(reader.clone(), writer)), service);
-        let mut connection = std::pin::pin!(connection);
-        tokio::select! {
-            ended = connection.as_mut() => {
-                if let Err(error) = ended {
-                    tracing::debug!(%error, "an {} connection broke", options.name);
-                }
-            }
-            () = reader_has_gone => {}
-            () = wind_down(driver, stopping.clone(), options.connection_time_max) => {
-                connection.as_mut().graceful_shutdown();
+        let serving = async {
+            let requests = Box::pin(async {
+                let connection = http1::Builder::new()
+                    .timer(TokioTimer::new())
+                    .header_read_timeout(HEADER_TIME_MAX)
+                    .max_buf_size(BUFFER_BYTES_MAX)
+                    .half_close(options.answers_half_closed)
+                    .serve_connection(
+                        TokioIo::new(tokio::io::join(reader.clone(), &mut writer)),
+                        service,
+                    );
+                let mut connection = std::pin::pin!(connection);
                 tokio::select! {
-                    _ = connection => {}
-                    () = driver.sleep(REQUEST_TIME_MAX) => {}
+                    ended = connection.as_mut() => {
+                        if let Err(error) = ended {
+                            tracing::debug!(%error, "an {} connection broke", options.name);
+                        }
+                    }
+                    () = wind_down(driver, stopping.clone(), options.connection_time_max) => {
+                        connection.as_mut().graceful_shutdown();
+                        tokio::select! {
+                            _ = connection => {}
+                            () = driver.sleep(REQUEST_TIME_MAX) => {}
+                        }
+                    }
                 }
+            });
+            tokio::select! {
+                biased;
+                () = requests => {}
+                () = detaching.notified() => {}
             }
+            let response = detached.lock().take();
+            if let Some(response) = response
+                && let Err(error) = write_detached(response, &mut writer).await
+            {
+                tracing::debug!(%error, "an {} connection broke", options.name);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = serving => {}
+            () = reader_has_gone => {}
         }
     }
+}
+
+async fn write_detached(
+    response: Response,
+    writer: &mut (impl AsyncWrite + Unpin),
+) -> io::Result<()> {
+    let mut head = format!("HTTP/1.1 {}\r\n", response.status()).into_bytes();
+    for (name, value) in response.headers() {
+        head.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
+    }
+    head.extend(b"\r\n");
+    let mut parts =
+        futures::stream::iter([Ok(head.into())]).chain(response.into_body().into_data_stream());
+    while let Some(part) = parts.next().await {
+        writer.write_all(&part.map_err(io::Error::other)?).await?;
+        writer.flush().await?;
+    }
+    writer.shutdown().await
 }
 
 /// The receiving side of a connection, for hyper and for the server.

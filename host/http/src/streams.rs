@@ -39,7 +39,7 @@ use crate::shared_connections::SharedConnections;
 const OPEN_TIME_MAX: Duration = Duration::from_secs(20);
 const ENCODE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Interval at which a silent stream checks that its reader still has its rights.
-const RIGHTS_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const RIGHTS_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which a silent stream gets a comment. Generated clients leave a node after 15 s of silence.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Events that are converted to JSON at one time. An event for thousands of streams must leave threads and
@@ -50,7 +50,7 @@ const CONVERSIONS_MAX: usize = 4;
 #[derive(Debug)]
 pub(crate) struct Streams {
     places: Arc<Semaphore>,
-    conversions: Semaphore,
+    pub(crate) conversions: Semaphore,
     connections: SharedConnections,
     acknowledged: AcknowledgedStreams,
 }
@@ -66,6 +66,19 @@ impl Streams {
             connections: SharedConnections::new(transport, leader, driver, limits.to_nodes),
             acknowledged: AcknowledgedStreams::default(),
         }
+    }
+
+    /// Takes the place of a new stream, with a session or with live queries.
+    pub(crate) fn take_place(&self, api: &Api) -> Result<(OwnedSemaphorePermit, Counted), Problem> {
+        if *api.stopping().borrow() {
+            return Err(api.gave_up("it opens no more streams"));
+        }
+        let place = Arc::clone(&self.places).try_acquire_owned().map_err(|_| {
+            let limit = api.limits().streams;
+            let detail = format!("this node serves at most {limit}; see `http.streams-max`");
+            api.refuse_at_limit("too-many-streams", "the node has too many streams", &detail)
+        })?;
+        Ok((place, Counted::new(&api.metrics().http_streams)))
     }
 
     /// Prepares a session for `client`, or the continuation of the session of `claim`.
@@ -150,7 +163,7 @@ impl EventId {
 /// Opens a session, runs a command in it, and sends the requests of the module.
 pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Response, Problem> {
     let ApiRequest { name, params, headers, body, .. } = *request;
-    let client = request.client.clone();
+    let client = request.sender.client()?.clone();
     let StartedApi { cluster, streams, .. } = api.started()?;
     let has_command = name.is_some() || !body.is_empty();
     let request = RequestJson::read(PayloadKind::Command, name, body)?;
@@ -179,15 +192,7 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     };
     let capabilities = capabilities(headers)?;
     client.require_session(cluster, claim, &capabilities)?;
-    if *api.stopping().borrow() {
-        return Err(api.gave_up("it opens no more streams"));
-    }
-    let place = Arc::clone(&streams.places).try_acquire_owned().map_err(|_| {
-        let limit = api.limits().streams;
-        let detail = format!("this node serves at most {limit}; see `http.streams-max`");
-        api.refuse_at_limit("too-many-streams", "the node has too many streams", &detail)
-    })?;
-    let counted = Counted::new(&api.metrics().http_streams);
+    let place = streams.take_place(&api)?;
     let payload = if runs_command { Some(encode(cluster, &request).await?) } else { None };
     let mut builder = streams.session(cluster, &client, claim);
     for (key, value) in capabilities {
@@ -219,7 +224,7 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         received: last_event.map_or(RequestId(0), |event| event.request),
         requests,
         _session: session,
-        _place: (place, counted),
+        _place: place,
     };
     let keep_alive = KeepAlive::new().interval(KEEP_ALIVE_INTERVAL);
     let mut response = Sse::new(events.into_stream()).keep_alive(keep_alive).into_response();
@@ -262,7 +267,7 @@ pub(crate) async fn close(api: &Api, request: &ApiRequest<'_>) -> Result<StatusC
     let StartedApi { cluster, streams, .. } = api.started()?;
     let claim = read_session(request.headers)?;
     let claim = claim.ok_or_else(|| Problem::invalid("the header Quorate-Session is missing"))?;
-    let session = streams.session(cluster, request.client, Some(claim)).build();
+    let session = streams.session(cluster, request.sender.client()?, Some(claim)).build();
     let session = session.map_err(connect_problem)?;
     let mut connected = session.connect().await;
     if connected.is_ok() {

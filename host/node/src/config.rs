@@ -17,6 +17,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_http::users::{Provider, UserLimits, UserOptions};
 use serde::{Deserialize, Serialize};
 
 pub use diagnose::{Error, Problem};
@@ -39,6 +40,7 @@ pub struct Config {
     pub raft: Raft,
     pub gateway: Gateway,
     pub http: Http,
+    pub users: Users,
     /// Settings of a new cluster, which are replicated from then on.
     pub genesis: Genesis,
     pub log: Log,
@@ -165,6 +167,49 @@ pub struct Http {
     pub origins: Vec<String>,
     /// Open streams. Further ones get the status 503. 0 to 1 000 000.
     pub streams_max: u32,
+    /// Live queries of all streams together. 0 to 1 000 000.
+    pub live_queries_max: u32,
+}
+
+/// Table `[users]`. Without an issuer, the node accepts no users.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Users {
+    /// The OpenID Connect provider, as its tokens name it in `iss`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
+    /// The value that tokens must have in `aud`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audience: Option<String>,
+    /// Claims that the module sees. They are stored in the log.
+    pub claims: Vec<String>,
+    /// A JWK set with the provider's keys, which are not fetched then. Relative to the folder of the
+    /// configuration file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys: Option<PathBuf>,
+    pub commands_per_second: u32,
+    pub requests_max: u32,
+    pub streams_max: u32,
+    pub body_max: Size,
+    /// Accepts tokens such as `dev:ann`, with which anybody can be anybody. Only `quorate dev` sets it: no file or
+    /// variable can.
+    #[serde(skip)]
+    pub accepts_test_users: bool,
+}
+
+impl Users {
+    pub(crate) fn options(&self) -> UserOptions {
+        let provider = self.issuer.clone().zip(self.audience.clone()).map(|(issuer, audience)| {
+            Provider { issuer, audience, claims: self.claims.clone(), key_file: self.keys.clone() }
+        });
+        let limits = UserLimits {
+            commands_per_second: self.commands_per_second,
+            requests: self.requests_max as usize,
+            streams: self.streams_max as usize,
+            body_bytes: self.body_max.get() as usize,
+        };
+        UserOptions { provider, accepts_test_users: self.accepts_test_users, limits }
+    }
 }
 
 /// Table `[genesis]`.
@@ -308,7 +353,24 @@ impl Default for Gateway {
 
 impl Default for Http {
     fn default() -> Self {
-        Self { origins: Vec::new(), streams_max: 4096 }
+        Self { origins: Vec::new(), streams_max: 4096, live_queries_max: 10_000 }
+    }
+}
+
+impl Default for Users {
+    fn default() -> Self {
+        let limits = UserLimits::default();
+        Self {
+            issuer: None,
+            audience: None,
+            claims: Vec::new(),
+            keys: None,
+            commands_per_second: limits.commands_per_second,
+            requests_max: limits.requests as u32,
+            streams_max: limits.streams as u32,
+            body_max: Size::kib(limits.body_bytes as u64 >> 10),
+            accepts_test_users: false,
+        }
     }
 }
 

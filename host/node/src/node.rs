@@ -146,6 +146,7 @@ impl Node {
                 consensus: group.consensus().clone(),
                 converter: group.converter().clone(),
                 queries: group.queries().clone(),
+                live_queries: group.live_queries().clone(),
                 state: group.state().clone(),
                 apply_status: Arc::clone(group.apply_status()),
                 key: cluster_key,

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_core::query;
 use quorate_core::state::Fault;
 use quorate_gateway::converter::Converter;
+use quorate_gateway::live_queries::{LiveQueries, LiveQueryDeps};
 use quorate_gateway::module_queries::Queries;
 use quorate_gateway::{Gateway, GatewayDeps, GatewayHandle};
 use quorate_raft::local_node::LocalNode;
@@ -58,6 +59,7 @@ pub struct RaftGroup {
     members: Members,
     converter: Converter,
     queries: Queries,
+    live_queries: LiveQueries,
     gateway: GatewayHandle,
     module_manager: ModuleManager,
     peer_service: Arc<PeerService>,
@@ -105,6 +107,7 @@ impl RaftGroup {
         let genesis_hash = genesis.hash();
         let peer_service = peer_service(&members, genesis_hash, loader.clone());
         let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure));
+        let (live_queries, live_query_task) = live_queries(&node, queries.clone());
         let upgrader = LevelUpgrader { node: node.clone(), announced: peers.announced.clone() };
         let (gateway, gateway_handle, admin_requests) = Gateway::new(GatewayDeps {
             driver: driver.clone(),
@@ -148,6 +151,7 @@ impl RaftGroup {
             apply_thread,
             driver.task(loader.run()),
             driver.task(gateway.run(client_events, admin_requests)),
+            driver.task(live_query_task),
             driver.task(migration_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(election_log::report_failed(node.clone(), peers.votes)),
             driver.task(health::report(node.clone())),
@@ -166,6 +170,7 @@ impl RaftGroup {
             members,
             converter: Converter::new(engine, driver),
             queries,
+            live_queries,
             gateway: gateway_handle,
             module_manager,
             peer_service: Arc::new(peer_service),
@@ -231,6 +236,10 @@ impl RaftGroup {
 
     pub fn queries(&self) -> &Queries {
         &self.queries
+    }
+
+    pub fn live_queries(&self) -> &LiveQueries {
+        &self.live_queries
     }
 
     pub fn gateway(&self) -> &GatewayHandle {
@@ -359,6 +368,22 @@ impl RaftGroup {
         }
         stopped
     }
+}
+
+fn live_queries(node: &NodeContext, queries: Queries) -> (LiveQueries, BoxFuture<'static, ()>) {
+    let deps = LiveQueryDeps {
+        driver: node.driver.clone(),
+        state: node.state.clone(),
+        apply_status: Arc::clone(&node.apply_status),
+        queries,
+        metrics: Arc::clone(&node.metrics),
+    };
+    let node = node.clone();
+    let catch_up = move || -> BoxFuture<'static, bool> {
+        let node = node.clone();
+        Box::pin(async move { health::catch_up(&node).await.is_ok() })
+    };
+    LiveQueries::new(deps, Box::new(catch_up))
 }
 
 fn peer_service(members: &Members, genesis: [u8; 32], loader: Loader) -> PeerService {

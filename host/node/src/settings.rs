@@ -97,6 +97,7 @@ impl Settings {
             reserve_bytes: RESERVE_BYTES,
             gateway: quorate_gateway::Options {
                 accepts_version_1: config.gateway.accept_version_1,
+                accepts_test_users: config.users.accepts_test_users,
                 quorum_age_max: timing.lease(),
                 ..quorate_gateway::Options::default()
             },

@@ -13,7 +13,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use quorate_core::apply::{EntryResult, apply_skipping};
 use quorate_core::meter::Meter;
 use quorate_core::module::Modules;
-use quorate_core::state::{Fault, StateView};
+use quorate_core::state::{Fault, StateView, Value};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use apply_status::ApplyStatus;
@@ -32,6 +32,7 @@ use super::types::{
 };
 
 mod apply_status;
+pub mod changed_keys;
 pub mod consistency_checks;
 pub mod stopwatch;
 
@@ -109,14 +110,14 @@ impl Applier {
     ) -> Result<Option<AppliedEntry>, Fault> {
         match &entry.payload {
             EntryPayload::Blank => {
-                self.state.commit(position, BTreeMap::new(), None);
+                self.commit_writes(position, BTreeMap::new(), None);
                 Ok(None)
             }
             EntryPayload::Membership(membership) => {
                 let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
                 let encoded = encoding::encode_stored_membership(&stored).into();
                 let membership = Membership { position, encoded };
-                self.state.commit(position, BTreeMap::new(), Some(membership));
+                self.commit_writes(position, BTreeMap::new(), Some(membership));
                 Ok(None)
             }
             EntryPayload::Normal(bytes) => self.apply_operations(position, &bytes.0).map(Some),
@@ -154,13 +155,23 @@ impl Applier {
 
     fn commit(&self, position: LogPosition, applied: &mut EntryResult) {
         let writes = std::mem::take(&mut applied.writes);
-        self.state.commit(position, writes, None);
+        self.commit_writes(position, writes, None);
         if let Some(range) = applied.consistency_check.take() {
             let flushed = self.state.start_check_flush();
             self.apply_status.consistency_checks().begin(applied.index, range, flushed);
         }
         self.apply_status.add_hash(applied.index, applied.hash);
         self.apply_status.set_migration_step(applied.migration_step);
+    }
+
+    fn commit_writes(
+        &self,
+        position: LogPosition,
+        writes: BTreeMap<Vec<u8>, Option<Value>>,
+        membership: Option<Membership>,
+    ) {
+        let _committing = self.apply_status.changed_keys().record(position.index, writes.keys());
+        self.state.commit(position, writes, membership);
     }
 
     fn count(&self, applied: &EntryResult, elapsed: Duration) {

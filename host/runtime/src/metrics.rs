@@ -70,7 +70,7 @@ pub struct RequestKind {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct HttpRoute {
-    /// `call`, `query`, `stream`, `ack`, `close` or `other`.
+    /// `call`, `query`, `live`, `stream`, `ack`, `close` or `other`.
     pub route: Slug,
 }
 
@@ -313,6 +313,18 @@ metrics! {
         "Time from the head of an HTTP request to the head of its response";
     http_requests_refused: Family<Reason, Counter> = Family::default(), "http_requests_refused",
         "HTTP requests that were refused at a limit of this node";
+    user_keys: Family<NoLabels, Gauge> = Family::default(), "user_keys",
+        "Keys with which this node can check the tokens of users. Absent without users.issuer";
+    user_key_failures: Counter = Counter::default(), "user_key_failures",
+        "Failed attempts to fetch or read these keys";
+
+    live_queries: Gauge = Gauge::default(), "live_queries", "Live queries that this node serves";
+    live_query_runs: Counter = Counter::default(), "live_query_runs",
+        "Calls of the module for live queries";
+    live_query_equal_answers: Counter = Counter::default(), "live_query_equal_answers",
+        "New answers of live queries that were not sent, because they equal the previous one";
+    live_round_duration: Histogram = seconds(), "live_round_duration_seconds",
+        "Time to find and run the live queries whose data has changed";
 
     module: Family<ModuleInfo, Gauge> = Family::default(), "module_info",
         "1 for the active module";

@@ -20,6 +20,8 @@ pub struct Settings {
     pub genesis: String,
     /// More lines for the table `[raft]`.
     pub raft: String,
+    /// More tables for each node, such as `[users]`.
+    pub tables: String,
     pub profile: Profile,
     /// An existing program, such as another release. By default, the current code is built.
     pub binary: Option<PathBuf>,
@@ -51,6 +53,7 @@ impl Default for Settings {
             module: "kv".to_owned(),
             genesis: String::new(),
             raft: String::new(),
+            tables: String::new(),
             profile: Profile::current(),
             binary: None,
             secure: false,
@@ -109,6 +112,7 @@ admin = "{admin}"
 {http}
 {security}
 {streams_max}
+{tables}
 
 [cluster]
 name = "test"
@@ -137,5 +141,6 @@ module = '{module}'
         module = settings.module,
         genesis = settings.genesis,
         raft_lines = settings.raft,
+        tables = settings.tables,
     )
 }

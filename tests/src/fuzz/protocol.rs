@@ -13,6 +13,7 @@ pub fn version_1(frame: &[u8]) {
 /// Checks that a decoded message of version 2 has an encoding that decodes to the same message.
 pub fn version_2(frame: &[u8]) {
     check(Version::V2, frame, v2::ClientMessage::decode, v2::ClientMessage::encode);
+    check(Version::V2, frame, v2::UserMessage::decode, v2::UserMessage::encode);
     check(Version::V2, frame, v2::ServerMessage::decode, v2::ServerMessage::encode);
 }
 

@@ -18,6 +18,7 @@ use quorate_gateway::genesis::Genesis;
 use quorate_protocol::v2::KeyLifetime;
 use quorate_storage::segment::Segment;
 use quorate_tests::tally::Tally;
+use quorate_tests::till::till;
 use tokio::time::sleep;
 
 use self::fixture::Backup;
@@ -50,7 +51,7 @@ async fn propose(cluster: &Cluster, operation: Operation) -> u64 {
 }
 
 /// Sends a command of the client `shop`, and returns the index of its entry.
-async fn call(cluster: &Cluster, payload: &[u8]) -> u64 {
+pub(crate) async fn call(cluster: &Cluster, payload: &[u8]) -> u64 {
     let host = &cluster.hosts[&cluster.leader().await];
     let module = query::active_module(&*host.group.state().view()).unwrap().unwrap().hash;
     let header = KeyedCommandHeader {
@@ -65,7 +66,7 @@ async fn call(cluster: &Cluster, payload: &[u8]) -> u64 {
 }
 
 /// Returns the index of the activation, after the migration has ended.
-async fn deploy(cluster: &Cluster, code: &[u8]) -> u64 {
+pub(crate) async fn deploy(cluster: &Cluster, code: &[u8]) -> u64 {
     let state = cluster.hosts[&cluster.leader().await].group.state();
     let expected = query::active_module(&*state.view()).unwrap().map(|active| active.hash);
     let hash = stored_modules::hash_of(code);
@@ -381,6 +382,33 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
     assert_eq!((first.index, first.position + 2), (second.index, second.position));
     assert_eq!((first.caller.as_deref(), &*first.command), (Some("billing"), "61"));
     assert_eq!((moved.index, moved.cause), (activation, Cause::Deployment));
+}
+
+#[tokio::test(start_paused = true)]
+async fn history_and_comparison_name_the_user() {
+    let (cluster, backup) = start_with(till(true), 1 << 30).await;
+    let mut node = cluster.connect_as(Caller::node()).await;
+    crate::users::send(&mut node, crate::users::command("ann", 1, "c")).await;
+    backup.copy(&cluster, 3).await;
+    let [change] = &changes(&backup, b"c").await[..] else { panic!("not one change") };
+    let origin = &change.origin;
+    assert_eq!(
+        (origin.user.as_deref(), &origin.caller, &*origin.command),
+        (Some("ann"), &None, "\"c\"")
+    );
+
+    let (closed, mut found) = (till(false), Vec::new());
+    let show = |difference| {
+        found.push(difference);
+        Ok::<(), Error>(())
+    };
+    let candidate = Candidate { code: &closed, argument: &[] };
+    compare(&backup.archive().await, &backup, candidate, 0, show).await.unwrap();
+    let [difference] = &found[..] else { panic!("{found:?}") };
+    assert!(
+        difference.origin == *origin && difference.would.contains("no-such-export"),
+        "{found:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -256,6 +256,7 @@ impl Cluster {
         settings.join.clone_from(&self.nodes[&id].join);
         settings.log_keep_bytes = 8 << 10;
         settings.gateway.request_retry_interval = Duration::from_secs(2);
+        settings.gateway.accepts_test_users = true;
         settings.tuning = tuning();
         settings
     }

@@ -12,7 +12,7 @@ pub const LINE: &str = "covered: ";
 pub struct Coverage(BTreeMap<String, u64>);
 
 /// Events with their smallest number in [`crate::MANY_SEEDS`] runs.
-const REQUIRED: [(&str, u64); 48] = [
+const REQUIRED: [(&str, u64); 52] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
     ("answered: fail", 100),
@@ -35,6 +35,7 @@ const REQUIRED: [(&str, u64); 48] = [
     ("http: answered command repeated", 500),
     ("http: applied no", 200),
     ("http: applied unknown", 50),
+    ("http: command of a user applied", 500),
     ("http: command repeated", 200),
     ("http: event received", 1_000),
     ("http: given up after attempts without effect", 20),
@@ -43,6 +44,9 @@ const REQUIRED: [(&str, u64); 48] = [
     ("memtables at their limit", 1),
     ("leader elected", 500),
     ("leader removed", 5),
+    ("live: event", 10_000),
+    ("live: index confirmed", 500),
+    ("live: stream ended", 50),
     ("log purged", 1_000),
     ("module activated", 150),
     ("node stopped after its disk failed", 2),

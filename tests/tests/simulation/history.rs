@@ -23,6 +23,8 @@ struct Events {
     /// Commands by number.
     commands: BTreeMap<u64, Command>,
     reads: Vec<Read>,
+    /// Live queries with their values, and the indexes at which a client showed them.
+    live_answers: Vec<(Query, u64, u64)>,
     /// Commands that must have taken effect, even if their outcome is unknown.
     said_applied: Vec<u64>,
 }
@@ -155,6 +157,11 @@ impl History {
     pub fn read(&self, query: Query, invoked: u64, value: u64, index: u64) {
         let returned = self.trace.tick();
         self.events().reads.push(Read { query, invoked, returned, value, index });
+    }
+
+    /// Adds the answer that a live query has at `index`.
+    pub fn live_answer(&self, query: Query, value: u64, index: u64) {
+        self.events().live_answers.push((query, value, index));
     }
 
     /// Compares all answers with the final state of the module.

@@ -3,10 +3,12 @@
 mod caller;
 mod connection;
 mod subscriber;
+mod watcher;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_http::users::UserOptions;
 use quorate_http::{ApiLimits, ApiOptions, Cluster, SimulatedApi};
 use quorate_node::RaftGroup;
 use quorate_runtime::drive::Driver;
@@ -18,6 +20,7 @@ use crate::network::Network;
 use crate::trace::{Party, Trace};
 pub use caller::Caller;
 pub use subscriber::Subscriber;
+pub use watcher::Watcher;
 
 /// Time after which a node gives up on a request. Many faults last longer.
 const ANSWER_TIME: Duration = Duration::from_secs(2);
@@ -44,8 +47,10 @@ impl NodeApi {
             own_name: "localhost".to_owned(),
             origins: Vec::new(),
             clients: Arc::new(|_| Ok(None)),
+            users: UserOptions { accepts_test_users: true, ..UserOptions::default() },
             tls: None,
-            limits: ApiLimits::new(16),
+            limits: ApiLimits::new(32),
+            live_queries_max: 1000,
             metrics: Arc::new(Metrics::new()),
             stopping,
         };
@@ -55,6 +60,7 @@ impl NodeApi {
             consensus: group.consensus().clone(),
             converter: group.converter().clone(),
             queries: group.queries().clone(),
+            live_queries: group.live_queries().clone(),
             state: group.state().clone(),
             apply_status: Arc::clone(group.apply_status()),
             key: None,

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::cluster::Cluster;
 use crate::faults::Faults;
 use crate::history::{FinalState, History};
-use crate::http::{Caller, Subscriber};
+use crate::http::{Caller, Subscriber, Watcher};
 use crate::invariants::Invariants;
 use crate::model::Action;
 use crate::network::Network;
@@ -95,6 +95,8 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     }
     let caller = tokio::spawn(Caller::new(context.clone(), WORKERS + 1).run(stopped.clone()));
     let subscriber = Subscriber::start(context.clone(), WORKERS + 2);
+    let watch = |node| Watcher::start(context.clone(), WORKERS + 2 + node, node);
+    let watchers: Vec<_> = cluster.ids().into_iter().map(watch).collect();
 
     Faults::new(generator(seed, 3), network, trace.clone(), history.clone())
         .run(&mut cluster)
@@ -117,7 +119,7 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
         Err(_) => trace.violation("liveness: the client of the HTTP API does not end"),
     }
     wait_for_members(&mut cluster, &trace).await;
-    let last = read_final_state(context, &trace, &mut ended, subscriber).await;
+    let last = read_final_state(context, &trace, &mut ended, subscriber, watchers).await;
     wait_until_equal(&cluster, &invariants, &trace).await;
     if let Some(final_state) = &last {
         cluster.check_deployments(final_state.data_version);
@@ -159,6 +161,7 @@ async fn read_final_state(
     trace: &Trace,
     workers: &mut [Worker],
     subscriber: Subscriber,
+    watchers: Vec<Watcher>,
 ) -> Option<FinalState> {
     let mut worker = match Worker::connect(context, 0).await {
         Ok(worker) => worker,
@@ -192,7 +195,16 @@ async fn read_final_state(
     // The longest timer has four seconds. Replicated time runs up to 10 % slower than the clocks
     // after it was ahead of them.
     tokio::time::sleep(Duration::from_secs(10)).await;
-    worker.command(Action::Add(1)).await;
+    let total = worker.command(Action::Add(1)).await;
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    while watchers.iter().any(|watcher| total.is_some_and(|total| watcher.total() < total)) {
+        if Instant::now() > deadline {
+            trace.violation("live: a stream does not get the last change");
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    drop(watchers);
     let final_state = worker.final_state().await;
     if final_state.is_none() {
         trace.violation("liveness: a new client cannot read");

@@ -139,14 +139,16 @@ pub(super) struct OriginOutput {
     pub(super) index: String,
     pub(super) operation: u32,
     pub(super) caller: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) user: Option<String>,
     pub(super) cause: &'static str,
     pub(super) command: String,
 }
 
 impl From<Origin> for OriginOutput {
-    fn from(Origin { time_us, index, position, caller, cause, command }: Origin) -> Self {
+    fn from(Origin { time_us, index, position, caller, user, cause, command }: Origin) -> Self {
         let (time, index) = (rfc3339(time_us), index.to_string());
-        Self { time, index, operation: position, caller, cause: cause.as_str(), command }
+        Self { time, index, operation: position, caller, user, cause: cause.as_str(), command }
     }
 }
 
@@ -155,8 +157,10 @@ impl OriginOutput {
 
     /// Rows are printed as they are found, so the columns have fixed widths.
     pub(super) fn row(&self) -> String {
-        let Self { time, index, operation, caller, command, .. } = self;
-        let (entry, caller) = (format!("{index}:{operation}"), caller.as_deref().unwrap_or("-"));
+        let Self { time, index, operation, caller, user, command, .. } = self;
+        let user = user.as_ref().map(|id| format!("user:{}", cell(id)));
+        let caller = caller.as_deref().or(user.as_deref()).unwrap_or("-");
+        let entry = format!("{index}:{operation}");
         format!("{time}  {entry:12}  {caller:10}  {}", cell(command))
     }
 }

@@ -93,6 +93,9 @@ fn describe(operation: &Operation) -> String {
         Operation::KeyedCommand { payload, .. } => {
             format!("command with an idempotency key, {} bytes", payload.len())
         }
+        Operation::UserCommand { payload, .. } => {
+            format!("command of a user, {} bytes", payload.len())
+        }
         other => format!("{other:?}").chars().take(DESCRIPTION_CHARS_MAX).collect(),
     }
 }

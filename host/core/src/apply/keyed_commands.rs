@@ -22,9 +22,22 @@ const DELETED_PER_COMMAND: usize = 4;
 const DELETED_PER_EXPIRY: usize = 1024;
 
 impl EntryExecutor<'_> {
+    pub(super) fn user_command(
+        &mut self,
+        command: &KeyedCommandHeader,
+        user: &str,
+        payload: &[u8],
+    ) -> Result<OperationResult, EarlyExit> {
+        if self.level < levels::USERS {
+            return Err(Refusal::Superseded.into());
+        }
+        self.keyed_command(command, Some(user), payload)
+    }
+
     pub(super) fn keyed_command(
         &mut self,
         command: &KeyedCommandHeader,
+        user: Option<&str>,
         payload: &[u8],
     ) -> Result<OperationResult, EarlyExit> {
         let KeyedCommandHeader { key, lifetime, fingerprint, module, session, client } = command;
@@ -55,7 +68,7 @@ impl EntryExecutor<'_> {
         // The stored response takes space. But clients must be able to delete data from a full disk.
         let allowed = if has_key_clock { AllowedChange::Smaller } else { AllowedChange::NotLarger };
         self.module.context.set_client(Some(client.clone()).filter(|client| !client.is_empty()));
-        let call = self.run_command(*session, payload, allowed);
+        let call = self.run_command(*session, user, payload, allowed);
         self.module.context.set_client(None);
         let call = call?;
         let response = self.response_to_keep(&call.response);

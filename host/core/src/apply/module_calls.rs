@@ -10,11 +10,12 @@ use crate::context::{Access, CallContext, Effect, OperationId};
 use crate::keys::TimerEvent;
 use crate::meter::{ApplyPhase, Meter, PhaseGuard};
 use crate::module::{Export, Instance, ModuleHash, ModuleLimits, ModuleReturn, Modules, Trap};
-use crate::module_input::CallHeader;
+use crate::module_input::{CallHeader, tag};
 use crate::overlay::Overlay;
 use crate::records::{NotActivated, Timer, half_hash};
 use crate::result::{EndReason, Response};
 use crate::state::{Fault, StateView};
+use crate::user;
 
 /// Calls the module for the operations of an entry, and collects its writes.
 pub(super) struct ModuleRunner<'a> {
@@ -190,11 +191,23 @@ impl EntryExecutor<'_> {
         tag: u8,
         write_body: impl FnOnce(&mut Vec<u8>),
     ) -> Result<CompletedCall, Fault> {
-        let active = self.active.as_ref().map(|active| active.hash);
-        let module = active.ok_or_else(|| {
+        self.call(self.active_hash()?, Export::Apply, session, tag, write_body)
+    }
+
+    /// Calls the active module with the command of a user. Otherwise like [`EntryExecutor::call_event`].
+    pub(super) fn call_for_user(
+        &mut self,
+        user: &str,
+        payload: &[u8],
+    ) -> Result<CompletedCall, Fault> {
+        let write_body = |input: &mut Vec<u8>| user::write_input(input, user, payload);
+        self.call(self.active_hash()?, Export::UserCommand, None, tag::COMMAND, write_body)
+    }
+
+    fn active_hash(&self) -> Result<ModuleHash, Fault> {
+        self.active.as_ref().map(|active| active.hash).ok_or_else(|| {
             Fault::new(format!("entry {} calls a module, but none is active", self.index))
-        })?;
-        self.call(module, Export::Apply, session, tag, write_body)
+        })
     }
 
     /// Calls an export of a module that need not be active, in an instance of its own.

@@ -267,6 +267,10 @@ impl ScriptRun<'_> {
                 self.run_step(code.prepare.as_ref().unwrap(), number)
             }
             (Export::Apply, tag::COMMAND) => self.run(&actions(call.body())),
+            (Export::UserCommand, tag::COMMAND) => {
+                let (length, rest) = call.body().split_first_chunk().unwrap();
+                self.run(&actions(&rest[u32::from_le_bytes(*length) as usize..]))
+            }
             (Export::Apply, tag::TIMER) => {
                 let (length, rest) = call.body()[8..].split_first_chunk().unwrap();
                 let (key, payload) = rest.split_at(u32::from_le_bytes(*length) as usize);

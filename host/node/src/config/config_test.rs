@@ -51,7 +51,7 @@ fn default_file_documents_every_key_with_its_default() {
     }
     let optional = ["id", "name", "memory", "leader-proxy", "advertise-raft", "join"];
     let more = ["advertise-client", "advertise-admin", "health", "http", "identity"];
-    for optional in optional.into_iter().chain(more) {
+    for optional in optional.into_iter().chain(more).chain(["issuer", "audience", "keys"]) {
         assert!(DEFAULT_TOML.contains(&format!("\n# {optional} = ")), "{optional}");
     }
 }
@@ -292,4 +292,26 @@ fn values_are_written_as_they_are_read() {
     for text in ["kv", "counter", "work-queue", "./a.wasm", "dir/module"] {
         assert_eq!(text.parse::<ModuleSource>().unwrap().to_string(), text);
     }
+}
+
+#[test]
+fn users_need_a_safe_configuration() {
+    const IDENTITY: &str = "[security]\nidentity = 'keys'\n";
+    const USERS: &str = "[users]\nissuer = 'https://login.example'\naudience = 'orders'\n";
+    let load = |parts: &[&str]| load_text(parts.concat().as_bytes(), &[]);
+    let config = load(&[IDENTITY, USERS, "keys = 'jwks.json'"]).unwrap().config;
+    assert!(config.users.keys.unwrap().is_absolute() && !config.users.accepts_test_users);
+    for (parts, expected) in [
+        (&[USERS][..], "needs security.identity"),
+        (&[IDENTITY, "plain-clients = true\n", USERS], "security.plain-clients trusts"),
+        (&[IDENTITY, "[users]\nissuer = 'https://login.example'"], "users.audience is missing"),
+        (&[IDENTITY, "[users]\naudience = 'orders'"], "users.issuer is missing"),
+        (&[IDENTITY, &USERS.replace("https", "http")], "does not begin with https://"),
+        (&["[users]\ncommands-per-second = 0"], "must be between 1"),
+        (&["[users]\naccepts-test-users = true"], "unknown field"),
+    ] {
+        let error = load(parts).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+    assert!(load_text(b"", &[("QUORATE_USERS__ACCEPTS_TEST_USERS", "true")]).is_err());
 }

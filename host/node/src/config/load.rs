@@ -177,10 +177,16 @@ pub fn load(layers: &Layers) -> Result<Loaded, Error> {
         Problem { message, place: None, hint: None }
     })?;
 
-    if let Some(Origin::File(path)) = origins.get("security.identity")
-        && let (Some(folder), Some(identity)) = (path.parent(), &mut config.security.identity)
-    {
-        *identity = folder.join(&*identity);
+    let paths = [
+        ("security.identity", &mut config.security.identity),
+        ("users.keys", &mut config.users.keys),
+    ];
+    for (key, value) in paths {
+        if let Some(Origin::File(path)) = origins.get(key)
+            && let (Some(folder), Some(value)) = (path.parent(), value)
+        {
+            *value = folder.join(&*value);
+        }
     }
     let file = file.as_ref().map(|(path, text)| (*path, text.as_str()));
     let problems: Vec<_> = violations(&config)

@@ -30,6 +30,8 @@ pub(super) fn violations(config: &Config) -> Vec<Violation> {
     raft(config, &mut check);
     gateway(config, &mut check);
     check.within("http.streams-max", config.http.streams_max, 0, 1_000_000);
+    check.within("http.live-queries-max", config.http.live_queries_max, 0, 1_000_000);
+    users(config, &mut check);
     genesis(config, &mut check);
     check.0
 }
@@ -221,6 +223,50 @@ fn gateway(config: &Config, check: &mut Check) {
     let queued = gateway.queued_bytes_per_connection;
     let key = "gateway.queued-bytes-per-connection";
     check.within(key, queued, Size::kib(64), Size::gib(1));
+}
+
+fn users(config: &Config, check: &mut Check) {
+    const ISSUER: &str = "users.issuer";
+    let users = &config.users;
+    check.within("users.commands-per-second", users.commands_per_second, 1, 1_000_000);
+    check.within("users.requests-max", users.requests_max, 1, 1_000_000);
+    check.within("users.streams-max", users.streams_max, 0, 1_000_000);
+    check.within("users.body-max", users.body_max, Size::kib(1), Size::mib(4));
+    let Some(issuer) = &users.issuer else {
+        if users.audience.is_some() || users.keys.is_some() || !users.claims.is_empty() {
+            let hint = "name the provider, as its tokens do in `iss`";
+            check.fail(&["users"], format!("{ISSUER} is missing"), hint);
+        }
+        return;
+    };
+    if users.keys.is_some() {
+        check.length(ISSUER, issuer, 1024);
+    } else if let Err(problem) = quorate_http::users::check_issuer(issuer) {
+        let hint =
+            "the node fetches the keys there, so only a provider on this host may use http://";
+        check.fail(&[ISSUER], format!("{ISSUER}: {problem}"), hint);
+    }
+    match &users.audience {
+        Some(audience) => check.length("users.audience", audience, 1024),
+        None => {
+            let hint = "without it, tokens for the provider's other services would be valid here";
+            check.fail(&[ISSUER], "users.audience is missing".to_owned(), hint);
+        }
+    }
+    if config.security.identity.is_none() {
+        let message =
+            format!("{ISSUER} needs security.identity: without it, every request is trusted");
+        check.fail(&[ISSUER], message, "generate an identity with `quorate identity`");
+    } else if config.security.plain_clients {
+        let message = format!(
+            "{ISSUER} is set, but security.plain-clients trusts every request without a token"
+        );
+        check.fail(
+            &["security.plain-clients", ISSUER],
+            message,
+            "remove security.plain-clients on all nodes",
+        );
+    }
 }
 
 fn genesis(config: &Config, check: &mut Check) {

@@ -254,6 +254,8 @@ pub(crate) fn export_name(export: Export) -> &'static str {
         Export::PayloadFromJson => "quorate_payload_from_json",
         Export::PayloadToJson => "quorate_payload_to_json",
         Export::Prepare => "_quorate_prepare",
+        Export::UserCommand => "_quorate_user_command",
+        Export::UserQuery => "_quorate_user_query",
     }
 }
 

@@ -9,7 +9,7 @@ use quorate_runtime::drive::Driver;
 use super::error::StartError;
 use super::genesis::genesis;
 use crate::config::Config;
-use crate::identity;
+use crate::identity::{self, IdentityError};
 
 /// Reads the files that a start reads, except the data, which a running node has locked. Changes nothing.
 ///
@@ -33,7 +33,18 @@ pub fn check_config(config: &Config, driver: &Driver) -> Result<Vec<String>, Sta
         let node = config.node_id().or_else(|| forms_cluster.then_some(1));
         identity::check(directory, node, driver.wall_us())?;
     }
+    check_user_keys(config)?;
     Ok(warnings(config, forms_cluster))
+}
+
+/// Checks the file `users.keys`, if there is one.
+pub(super) fn check_user_keys(config: &Config) -> Result<(), IdentityError> {
+    let Some(file) = &config.users.keys else { return Ok(()) };
+    quorate_http::users::check_key_file(file).map_err(|problem| IdentityError {
+        file: file.clone(),
+        problem,
+        hint: "users.keys names a file with the provider's public keys: {\"keys\":[...]}",
+    })
 }
 
 fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
@@ -50,6 +61,10 @@ fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
         (
             !config.http.origins.is_empty() && listen.http.is_none(),
             "http.origins has no effect without listen.http",
+        ),
+        (
+            config.users.issuer.is_some() && listen.http.is_none(),
+            "users.issuer has no effect without listen.http",
         ),
         (
             forms_cluster && !config.cluster.form,

@@ -30,7 +30,7 @@ pub enum StartError {
     /// The host cannot run modules.
     #[error(transparent)]
     Engine(Fault),
-    /// The certificates and keys in `security.identity` cannot be used.
+    /// The certificates and keys in `security.identity` or `users.keys` cannot be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// A new cluster needs a first module, and the configured one cannot be used.

@@ -11,6 +11,7 @@ use quorate_runtime::metrics::Metrics;
 use quorate_zmtp::{ConnectionEvent, ServerSecurity, Spawner, ZmtpServer};
 use tokio::sync::{mpsc, watch};
 
+use super::config_check::check_user_keys;
 use super::error::StartError;
 use crate::admin::{self, AdminState};
 use crate::config::Config;
@@ -85,6 +86,7 @@ impl Listeners<'_> {
     ) -> Result<Option<(HttpServer, Arc<Api>)>, StartError> {
         let Self { config, driver, identity } = *self;
         let Some((address, limits)) = config.listen.http.zip(limits) else { return Ok(None) };
+        check_user_keys(config)?;
         let options = ApiOptions {
             address,
             own_name: config.admin_address().host().to_owned(),
@@ -93,9 +95,11 @@ impl Listeners<'_> {
                 Some(identity) => identity.http_clients(config.security.plain_clients),
                 None => Arc::new(|_| Ok(None)),
             },
+            users: config.users.options(),
             // Programs on this host, such as a proxy, need no encryption.
             tls: identity.filter(|_| !address.ip().is_loopback()).map(|it| it.tls.clone()),
             limits,
+            live_queries_max: config.http.live_queries_max as usize,
             metrics: Arc::clone(metrics),
             stopping,
         };

@@ -10,6 +10,7 @@ use quorate_runtime::drive::Instant;
 use quorate_storage::state::StateStore;
 use tokio::sync::watch;
 
+use super::changed_keys::ChangedKeys;
 use super::consistency_checks::{ConsistencyChecks, Digest};
 use crate::types::Entry;
 
@@ -26,6 +27,7 @@ pub struct ApplyStatus {
     leader_commit: Mutex<Option<(u64, Instant)>>,
     migration_step: watch::Sender<Option<u32>>,
     consistency_checks: ConsistencyChecks,
+    changed_keys: ChangedKeys,
     first_module_refusal: Mutex<Option<String>>,
 }
 
@@ -42,6 +44,7 @@ impl Default for ApplyStatus {
             leader_commit: Mutex::default(),
             migration_step: watch::Sender::new(None),
             consistency_checks: ConsistencyChecks::default(),
+            changed_keys: ChangedKeys::default(),
             first_module_refusal: Mutex::default(),
         }
     }
@@ -138,6 +141,10 @@ impl ApplyStatus {
     /// Records the last applied entry, after its hash.
     pub fn set_applied(&self, index: u64) {
         self.applied.send_replace(index);
+    }
+
+    pub fn changed_keys(&self) -> &ChangedKeys {
+        &self.changed_keys
     }
 
     pub fn consistency_checks(&self) -> &ConsistencyChecks {

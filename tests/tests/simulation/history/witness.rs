@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{Command, Events, FinalState, Outcome, Read};
-use crate::model::Model;
+use crate::model::{Model, Query};
 
 pub(super) fn check(events: &Events, final_state: &FinalState) -> Result<(), String> {
     let mut order: Vec<_> = final_state
@@ -22,6 +22,9 @@ pub(super) fn check(events: &Events, final_state: &FinalState) -> Result<(), Str
     let states = replay(events, &order)?;
     for read in &events.reads {
         check_read(events, &states, read)?;
+    }
+    for (query, value, index) in &events.live_answers {
+        check_value(&states, *query, *value, *index).map_err(|error| format!("live: {error}"))?;
     }
     Ok(())
 }
@@ -54,8 +57,12 @@ fn replay(events: &Events, order: &[((u64, u64), u64)]) -> Result<BTreeMap<u64, 
     Ok(states)
 }
 
-fn check_read(events: &Events, states: &BTreeMap<u64, Model>, read: &Read) -> Result<(), String> {
-    let Read { query, invoked, value, index, .. } = *read;
+fn check_value(
+    states: &BTreeMap<u64, Model>,
+    query: Query,
+    value: u64,
+    index: u64,
+) -> Result<(), String> {
     let state = states.range(..=index).next_back();
     let expected = state.map_or(0, |(_, model)| model.read(query));
     if value != expected {
@@ -63,6 +70,12 @@ fn check_read(events: &Events, states: &BTreeMap<u64, Model>, read: &Read) -> Re
             "witness: {query:?} at {index} returned {value} instead of {expected}"
         ));
     }
+    Ok(())
+}
+
+fn check_read(events: &Events, states: &BTreeMap<u64, Model>, read: &Read) -> Result<(), String> {
+    let Read { query, invoked, value, index, .. } = *read;
+    check_value(states, query, value, index)?;
     let answered = events.commands.iter().filter_map(|(number, command)| {
         let before = command.returned < invoked;
         match command.outcome {

@@ -93,7 +93,9 @@ impl Caller {
             1 => Some(format!("quorate-{number}")),
             _ => Some(format!("order-{number}")),
         };
-        let headers = [(KEY, key), ("quorate-session", session)];
+        let user = self.any_user().filter(|_| session.is_none());
+        let is_of_user = user.is_some();
+        let headers = [(KEY, key), ("quorate-session", session), ("authorization", user)];
         let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
         let body = action.encode(number);
         let mut request = Request { path: "/v1/call", headers: headers.collect(), body };
@@ -123,6 +125,9 @@ impl Caller {
             self.pause().await;
         };
         self.context.history.outcome(number, outcome);
+        if is_of_user && matches!(outcome, Outcome::Applied { .. }) {
+            self.context.trace.count("http: command of a user applied");
+        }
         if matches!(outcome, Outcome::Applied { .. } | Outcome::Rejected { .. })
             && request.headers.iter().any(|(name, _)| *name == KEY)
         {
@@ -194,7 +199,8 @@ impl Caller {
 
     async fn read(&mut self, query: Query) {
         let invoked = self.context.trace.tick();
-        let request = Request { path: "/v1/query", body: query.encode(), ..Request::default() };
+        let headers = Vec::from_iter(self.any_user().map(|user| ("authorization", user)));
+        let request = Request { path: "/v1/query", headers, body: query.encode() };
         if let Ok((Some(index), answer)) = self.exchange(&request).await {
             let value = answer["number"].as_u64().expect("a number");
             self.context.trace.event(self.name, format_args!("read {query:?}: {value} at {index}"));
@@ -221,6 +227,11 @@ impl Caller {
     ) -> Result<Response, Failure> {
         self.context.trace.event(self.name, format_args!("sends {} to node-{node}", request.path));
         request.send(&self.context.network, self.name, node, time_max).await
+    }
+
+    /// Returns the token of a user, or in half of the cases none.
+    fn any_user(&mut self) -> Option<String> {
+        ["ann", "bob"].get(self.below(4) as usize).map(|id| format!("Bearer dev:{id}"))
     }
 
     pub(super) fn any_node(&mut self) -> u64 {

@@ -18,7 +18,7 @@ use quorate_core::records::{Record as _, SessionProfile, SessionProgress, half_h
 use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::PayloadKind;
-use quorate_gateway::module_queries::Queries;
+use quorate_gateway::module_queries::{Asker, Queries};
 use quorate_http::stored_schema;
 use quorate_protocol::v2::Outcome;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
@@ -159,7 +159,9 @@ fn decode(entry: &[u8]) -> Result<Entry, Fault> {
 /// key names its module, and is refused by any other.
 pub fn address_to(entry: &mut Entry, active: ModuleHash, new: ModuleHash) {
     for operation in &mut entry.operations {
-        if let Operation::KeyedCommand { header, .. } = operation {
+        if let Operation::KeyedCommand { header, .. } | Operation::UserCommand { header, .. } =
+            operation
+        {
             header.module = if header.module == active { new } else { active };
         }
     }
@@ -233,6 +235,7 @@ impl<'a> ReplayComparison<'a> {
                 operation,
                 Operation::Command { .. }
                     | Operation::KeyedCommand { .. }
+                    | Operation::UserCommand { .. }
                     | Operation::CreateSession(_)
             ) {
                 self.compare_results(index, position, [was, would], report);
@@ -262,7 +265,7 @@ impl<'a> ReplayComparison<'a> {
 
     /// Changes a command, so that it is executed again. Returns `None` for other operations, except for the
     /// creation of a session that has ended: its commands may need its client and its capabilities.
-    fn as_new(&self, operation: Operation) -> Result<Option<Operation>, Fault> {
+    fn as_new(&self, mut operation: Operation) -> Result<Option<Operation>, Fault> {
         Ok(match operation {
             Operation::Command { header: CommandHeader { session, .. }, payload } => {
                 let SessionProgress { generation, last_executed, .. } = self.revive(session)?;
@@ -271,11 +274,12 @@ impl<'a> ReplayComparison<'a> {
                     CommandHeader { session, generation, request, lowest_pending: request };
                 Some(Operation::Command { header, payload })
             }
-            Operation::KeyedCommand { mut header, payload } => {
+            Operation::KeyedCommand { ref mut header, .. }
+            | Operation::UserCommand { ref mut header, .. } => {
                 header.session.map(|session| self.revive(session)).transpose()?;
                 header.key = half_hash(&self.next_index.to_be_bytes());
                 header.module = self.active();
-                Some(Operation::KeyedCommand { header, payload })
+                Some(operation)
             }
             Operation::CreateSession(new) if query::session(&*self.old, new.session)?.is_none() => {
                 Some(Operation::CreateSession(new))
@@ -313,7 +317,7 @@ impl<'a> ReplayComparison<'a> {
             Queries::new(Arc::clone(&self.dry_run.deps.engine), Arc::<NodeFailure>::default());
         let [was, would] = [&self.old, &self.new].map(|copy| {
             let view: Arc<dyn StateView> = copy.clone();
-            queries.over(&view, INDEX, 0).answer(None, None, payload)
+            queries.over(&view, INDEX, 0).answer(None, &Asker::Client(None), payload)
         });
         if [&was, &would].iter().any(|answer| matches!(answer, Outcome::Overloaded { .. })) {
             return;

@@ -1,0 +1,23 @@
+//! Users: people whose token a node has checked (docs/module-abi.md, "Users").
+//!
+//! The state machine knows a user only as JSON, `{"id":"ann","claims":{}}`, which it passes to the module.
+
+/// Longest JSON of a user, in bytes.
+pub const JSON_BYTES_MAX: usize = 1024;
+/// Code of the application error with which a module refuses a user.
+pub const FORBIDDEN: u32 = 0xffff_000c;
+
+/// Hashes an idempotency key that a user has chosen. No other user and no client gets the same hash.
+pub fn idempotency_key(key: [u8; 16], id: &str) -> [u8; 16] {
+    let mut hasher = blake3::Hasher::new_derive_key("quorate idempotency key of a user");
+    let mut hash = [0; 16];
+    hasher.update(&key).update(id.as_bytes()).finalize_xof().fill(&mut hash);
+    hash
+}
+
+/// Appends the fields that follow the header in the input of a user's command or query.
+pub(crate) fn write_input(input: &mut Vec<u8>, user: &str, payload: &[u8]) {
+    input.extend_from_slice(&(user.len() as u32).to_le_bytes());
+    input.extend_from_slice(user.as_bytes());
+    input.extend_from_slice(payload);
+}

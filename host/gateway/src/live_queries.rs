@@ -1,0 +1,245 @@
+//! Live queries: the node runs a query again when a key that it has read changes (docs/live-queries.md).
+//!
+//! A subscription is a set of queries whose answers all belong to one log entry. It lives only in the memory of
+//! this node, which may be a follower. One task runs all queries, in `rounds.rs`. Each subscription has a
+//! mailbox with its newest answers, so neither the task nor the apply thread waits for a subscriber.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use quorate_core::module::ModuleHash;
+use quorate_protocol::v2::Outcome;
+use quorate_raft::machine::ApplyStatus;
+use quorate_runtime::drive::{Driver, Instant};
+use quorate_runtime::metrics::Metrics;
+use quorate_storage::state::StateStore;
+use tokio::sync::{Notify, OnceCell, mpsc, watch};
+
+use crate::module_queries::{Asker, Queries};
+
+mod memory;
+mod range_index;
+mod rounds;
+
+use memory::MemoryBudget;
+pub use memory::Reservation;
+use rounds::{Message, Rounds};
+
+/// Interval at which a node with subscriptions checks that it has the leader's data.
+const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
+const CONFIRM_RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// A node counts as cut off after this time without a confirmation. An election takes less.
+const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(8);
+
+/// Waits until this node has applied every command that was acknowledged before the call. Returns false if no
+/// majority confirms that within a few seconds.
+pub type CatchUp = Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
+
+/// The other parts of the node that live queries use.
+#[derive(Debug)]
+pub struct LiveQueryDeps {
+    pub driver: Driver,
+    pub state: StateStore,
+    pub apply_status: Arc<ApplyStatus>,
+    pub queries: Queries,
+    pub metrics: Arc<Metrics>,
+}
+
+/// The live queries of a node. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct LiveQueries {
+    shared: Arc<Shared>,
+    /// The number of subscriptions limits this queue.
+    messages: mpsc::UnboundedSender<Message>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    last_id: AtomicU64,
+    subscriptions: AtomicUsize,
+    /// Index of the last round. Subscriptions that are not behind have their answers for this entry.
+    index: AtomicU64,
+    memory: MemoryBudget,
+    /// Counts the calls of [`LiveQueries::catch_up`].
+    asked: watch::Sender<u64>,
+    confirmed: watch::Sender<Confirmation>,
+}
+
+/// The last time that this node had all acknowledged commands.
+#[derive(Debug, Clone, Copy)]
+struct Confirmation {
+    /// It covers so many calls of [`LiveQueries::catch_up`].
+    asked: u64,
+    began: Instant,
+}
+
+impl LiveQueries {
+    /// Also returns the task, which the caller must run.
+    pub fn new(deps: LiveQueryDeps, catch_up: CatchUp) -> (Self, BoxFuture<'static, ()>) {
+        let shared = Arc::new(Shared {
+            last_id: AtomicU64::new(0),
+            subscriptions: AtomicUsize::new(0),
+            index: AtomicU64::new(0),
+            memory: MemoryBudget::default(),
+            asked: watch::Sender::new(0),
+            confirmed: watch::Sender::new(Confirmation { asked: 0, began: deps.driver.now() }),
+        });
+        let (messages, received) = mpsc::unbounded_channel();
+        let confirming = confirm(Arc::clone(&shared), deps.driver.clone(), catch_up);
+        let rounds = Rounds::new(deps, Arc::clone(&shared)).run(received);
+        let task = async {
+            tokio::join!(rounds, confirming);
+        };
+        (Self { shared, messages }, Box::pin(task))
+    }
+
+    /// Waits until this node has applied every command that was acknowledged before the call. The first answers
+    /// of a later subscription are linearizable. Waits for ever without a majority. Cancel-safe.
+    pub async fn catch_up(&self) {
+        let mut number = 0;
+        self.shared.asked.send_modify(|asked| {
+            *asked += 1;
+            number = *asked;
+        });
+        // The sender lives as long as `self`.
+        let _ = self.shared.confirmed.subscribe().wait_for(|it| it.asked >= number).await;
+    }
+
+    /// Returns the time at which subscribers must give up on this node, unless the leader confirms it again.
+    pub fn cut_off_at(&self) -> Instant {
+        self.shared.confirmed.borrow().began + UNCONFIRMED_TIME_MAX
+    }
+
+    /// Reserves memory for data of so many queries. Returns `None` if there is no room.
+    pub fn reserve(&self, bytes: usize, queries: usize) -> Option<Reservation> {
+        self.shared.memory.reserve(bytes, queries)
+    }
+
+    /// Subscribes to queries that were encoded for `module`. Each payload has a number that its answers repeat.
+    pub fn subscribe(
+        &self,
+        asker: Asker,
+        module: ModuleHash,
+        payloads: Vec<(usize, Vec<u8>)>,
+    ) -> Subscription {
+        let id = self.shared.last_id.fetch_add(1, Ordering::Relaxed);
+        self.shared.subscriptions.fetch_add(1, Ordering::Relaxed);
+        let mailbox = Arc::<Mailbox>::default();
+        let message = Message::Subscribe { id, asker, module, payloads, mailbox: mailbox.clone() };
+        // If the task has ended, the node is stopping.
+        let _ = self.messages.send(message);
+        Subscription { id, mailbox, live: self.clone() }
+    }
+}
+
+/// Catches up for new subscribers, and regularly while there are any. All that wait share one confirmation.
+async fn confirm(shared: Arc<Shared>, driver: Driver, catch_up: CatchUp) {
+    let mut asking = shared.asked.subscribe();
+    loop {
+        let (asked, began) = (*asking.borrow_and_update(), driver.now());
+        let is_needed = asked > shared.confirmed.borrow().asked
+            || shared.subscriptions.load(Ordering::Relaxed) > 0;
+        if is_needed {
+            if !catch_up().await {
+                driver.sleep(CONFIRM_RETRY_PAUSE).await;
+                continue;
+            }
+            shared.confirmed.send_replace(Confirmation { asked, began });
+        }
+        tokio::select! {
+            biased;
+            _ = asking.changed() => {}
+            () = driver.sleep(CONFIRM_INTERVAL) => {}
+        }
+    }
+}
+
+/// The answer to a query. Subscriptions with the same payload and sender share it.
+#[derive(Debug)]
+pub struct Answer {
+    /// A success, an application error or a trap.
+    pub outcome: Outcome,
+    /// The JSON of the answer or of its problem, which the first subscriber makes for all.
+    pub json: OnceCell<Result<String, String>>,
+    /// `None` if there is no room for the answer.
+    memory: Option<Reservation>,
+}
+
+/// The answers that have changed since the last update. The first update has all.
+#[derive(Debug)]
+pub struct Update {
+    /// These answers, and the unchanged ones, are those of this log entry.
+    pub index: u64,
+    pub answers: BTreeMap<usize, Arc<Answer>>,
+}
+
+/// The reason why a subscription gets no more updates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// Encode the queries for the new module, and subscribe again.
+    ModuleChanged,
+    /// The queries have exceeded their time twice.
+    TooSlow,
+    NoMemory,
+}
+
+#[derive(Debug, Default)]
+struct Mailbox {
+    content: Mutex<Content>,
+    filled: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Content {
+    update: Option<Update>,
+    end: Option<End>,
+    /// False before the first answers, and while a query waits to run again.
+    is_current: bool,
+}
+
+/// Dropping it unsubscribes.
+#[derive(Debug)]
+pub struct Subscription {
+    id: u64,
+    mailbox: Arc<Mailbox>,
+    live: LiveQueries,
+}
+
+impl Subscription {
+    /// Waits for changed answers. Cancel-safe.
+    ///
+    /// # Errors
+    /// If the subscription has ended.
+    pub async fn next(&self) -> Result<Update, End> {
+        loop {
+            if let Some(next) = self.take() {
+                return next;
+            }
+            self.mailbox.filled.notified().await;
+        }
+    }
+
+    fn take(&self) -> Option<Result<Update, End>> {
+        let mut content = self.mailbox.content.lock();
+        content.update.take().map(Ok).or_else(|| content.end.map(Err))
+    }
+
+    /// Returns an index up to which the answers of all updates so far are unchanged, if one is known.
+    pub fn unchanged_until(&self) -> Option<u64> {
+        // A round fills the mailboxes before it stores its index, so read them in the other order.
+        let index = self.live.shared.index.load(Ordering::Acquire);
+        let content = self.mailbox.content.lock();
+        (content.is_current && content.update.is_none()).then_some(index)
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.live.shared.subscriptions.fetch_sub(1, Ordering::Relaxed);
+        let _ = self.live.messages.send(Message::Unsubscribe { id: self.id });
+    }
+}

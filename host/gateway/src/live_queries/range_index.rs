@@ -1,0 +1,100 @@
+//! Finds the queries that may have read a changed key, without looking at all others.
+//!
+//! Every key in a range begins with the common prefix of its start and its end. So each range is filed under this
+//! prefix, and a changed key looks up its own prefixes. The range of a single key is filed under this key.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_core::read_set::ReadSet;
+
+/// A subscription, and the position of a query in it.
+pub(super) type QueryId = (u64, usize);
+
+#[derive(Debug, Default)]
+pub(super) struct RangeIndex {
+    entries: BTreeSet<(Vec<u8>, QueryId)>,
+    /// Number of entries by the length of their prefix.
+    lengths: BTreeMap<usize, usize>,
+}
+
+impl RangeIndex {
+    pub(super) fn insert(&mut self, query: QueryId, reads: &ReadSet) {
+        for prefix in prefixes(reads) {
+            if self.entries.insert((prefix.to_vec(), query)) {
+                *self.lengths.entry(prefix.len()).or_default() += 1;
+            }
+        }
+    }
+
+    pub(super) fn remove(&mut self, query: QueryId, reads: &ReadSet) {
+        for prefix in prefixes(reads) {
+            if self.entries.remove(&(prefix.to_vec(), query)) {
+                let count = self.lengths.entry(prefix.len()).or_default();
+                *count -= 1;
+                if *count == 0 {
+                    self.lengths.remove(&prefix.len());
+                }
+            }
+        }
+    }
+
+    /// Returns all queries that have read one of `keys`, and perhaps others.
+    pub(super) fn candidates(&self, keys: &[Vec<u8>]) -> BTreeSet<QueryId> {
+        if keys.len() * self.lengths.len() > self.entries.len() {
+            return self.entries.iter().map(|(_, query)| *query).collect();
+        }
+        let mut prefixes = BTreeSet::new();
+        for key in keys {
+            prefixes.extend(self.lengths.range(..=key.len()).map(|(length, _)| &key[..*length]));
+        }
+        let mut found = BTreeSet::new();
+        for prefix in prefixes {
+            let entries = self.entries.range((prefix.to_vec(), (0, 0))..);
+            found.extend(entries.take_while(|(it, _)| it == prefix).map(|(_, query)| *query));
+        }
+        found
+    }
+}
+
+fn prefixes(reads: &ReadSet) -> impl Iterator<Item = &[u8]> {
+    reads.ranges().iter().map(|(start, end)| {
+        &start[..start.iter().zip(end).take_while(|(start, end)| start == end).count()]
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use quorate_core::memory::InMemoryState;
+    use quorate_core::read_set::RecordingView;
+    use quorate_core::state::{Order, StateView as _, Visit};
+
+    use super::*;
+
+    #[test]
+    fn every_range_is_found_by_each_of_its_keys() {
+        // All keys of up to three bytes from 0 to 2.
+        let longer = |key: &Vec<u8>| [0, 1, 2].map(|byte| [&key[..], &[byte]].concat());
+        let mut keys = vec![Vec::new()];
+        for _ in 0..3 {
+            keys = keys.iter().flat_map(longer).chain([Vec::new()]).collect();
+        }
+        let view = RecordingView::new(Arc::new(InMemoryState::default()));
+        let (mut index, mut sets) = (RangeIndex::default(), Vec::new());
+        for (start, end) in keys.iter().flat_map(|start| keys.iter().map(move |end| (start, end))) {
+            view.scan(start, Some(end), Order::Ascending, &mut |_, _| Visit::More).unwrap();
+            let (query, reads) = ((sets.len() as u64, 0), view.take());
+            index.insert(query, &reads);
+            sets.push((query, reads));
+        }
+        for changed in keys.chunks(1) {
+            let found = index.candidates(changed);
+            let mut readers = sets.iter().filter(|(_, reads)| reads.contains_any(changed));
+            assert!(readers.all(|(query, _)| found.contains(query)), "{changed:?}");
+            assert!(found.len() < index.entries.len(), "{changed:?}");
+        }
+        sets.iter().for_each(|(query, reads)| index.remove(*query, reads));
+        assert!(index.entries.is_empty() && index.lengths.is_empty());
+    }
+}

@@ -1,0 +1,329 @@
+//! `/v1/live`: the answers of queries as server-sent events, again whenever they change (docs/live-queries.md).
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{HeaderName, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use quorate_core::records::half_hash;
+use quorate_engine::PayloadKind;
+use quorate_gateway::live_queries::{End, Reservation, Subscription, Update};
+use quorate_runtime::drive::Instant;
+use serde_json::Value;
+use serde_json::value::RawValue;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::api::{Api, StartedApi};
+use crate::calls::{answer_json, unavailable};
+use crate::limits::Counted;
+use crate::payloads::{EncodeError, RequestJson};
+use crate::problem::Problem;
+use crate::routes::ApiRequest;
+use crate::sender::Sender;
+use crate::server::Detached;
+use crate::streams::RIGHTS_INTERVAL;
+use crate::users::{Place, Use};
+
+const QUERIES_MAX: usize = 64;
+/// Time to catch up with the leader, and again to encode the queries.
+const SUBSCRIBE_TIME_MAX: Duration = Duration::from_secs(5);
+const ENCODE_RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// A silent stream gets a comment after this time. Clients expect one within five seconds.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(4);
+const CUT_OFF: &str = "no leader confirms that this node has the newest data; use another node";
+
+pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Response, Problem> {
+    let ApiRequest { sender, name, params, body, .. } = *request;
+    sender.require(|caller| caller.may_query)?;
+    let started = api.started()?;
+    if let Some(params) = params.filter(|params| !params.is_empty()) {
+        return Err(Problem::invalid(format!(
+            "`?{params}` is unknown; live queries have no options"
+        )));
+    }
+    let queries = read_queries(sender, name, body)?;
+    let of_user = sender.user().map(|user| api.users.quotas.take(user, Use::Stream)).transpose()?;
+    let of_stream = started.streams.take_place(&api)?;
+    let of_queries = Arc::clone(&started.live_places).try_acquire_many_owned(queries.len() as u32);
+    let of_queries = of_queries.map_err(|_| {
+        let limit = api.options.live_queries_max;
+        too_many(&api, &format!("this node serves at most {limit}; see `http.live-queries-max`"))
+    })?;
+    // The stream keeps the JSON, and the task keeps the payloads.
+    let memory = reserve(&api, 2 * body.len(), queries.len())?;
+    tokio::select! {
+        biased;
+        () = started.cluster.live_queries.catch_up() => {}
+        () = api.after(SUBSCRIBE_TIME_MAX, Duration::ZERO) => return Err(api.gave_up(CUT_OFF)),
+    }
+    let (subscription, refusals) = subscribe(&api, sender, &queries).await?;
+    if let (Some(_), [(_, problem)]) = (name, &refusals[..]) {
+        return Err(problem.clone());
+    }
+    let stream = LiveStream {
+        check_rights_at: api.driver.now() + RIGHTS_INTERVAL,
+        api,
+        sender: sender.clone(),
+        queries,
+        subscription,
+        refusals,
+        index: 0,
+        event_memory: None,
+        _held: (of_user, of_stream, of_queries, memory),
+    };
+    let events = futures::stream::unfold(Some(Box::new(stream)), async |stream| {
+        let mut stream = stream?;
+        let (event, stream) = match stream.next().await {
+            Ok(event) => (event, Some(stream)),
+            Err(problem) => (format!("event: end\ndata: {}\n\n", stream.json_of(problem)), None),
+        };
+        Some((Ok::<_, Infallible>(event), stream))
+    });
+    let headers = [
+        (header::CONTENT_TYPE, "text/event-stream"),
+        (header::CACHE_CONTROL, "no-cache"),
+        // Otherwise nginx holds the events back.
+        (HeaderName::from_static("x-accel-buffering"), "no"),
+    ];
+    let mut response = (headers, Body::from_stream(events)).into_response();
+    response.extensions_mut().insert(Detached);
+    Ok(response)
+}
+
+struct Query {
+    /// The client's name for the query, as a JSON string. `None` for the query in a path.
+    label: Option<String>,
+    request: RequestJson,
+    /// Hash of the JSON that was sent last.
+    sent: Option<[u8; 16]>,
+}
+
+fn read_queries(sender: &Sender, name: Option<&str>, body: &[u8]) -> Result<Vec<Query>, Problem> {
+    let query = |label, name, body| {
+        let request = RequestJson::read(PayloadKind::Query, name, body)?.of(sender);
+        Ok(Query { label, request, sent: None })
+    };
+    if name.is_some() {
+        return Ok(vec![query(None, name, body)?]);
+    }
+    let body = quorate_protocol::text::without_byte_order_mark(body);
+    let labelled: BTreeMap<String, &RawValue> = serde_json::from_slice(body).map_err(|error| {
+        Problem::invalid(format!("the body is not an object with a query for each name: {error}"))
+    })?;
+    let count = labelled.len();
+    if !(1..=QUERIES_MAX).contains(&count) {
+        return Err(Problem::invalid(format!(
+            "a stream has 1 to {QUERIES_MAX} queries, not {count}"
+        )));
+    }
+    let labelled = labelled.into_iter().map(|(label, json)| (Value::from(label).to_string(), json));
+    labelled.map(|(label, json)| query(Some(label), None, json.get().as_bytes())).collect()
+}
+
+/// Problems of queries that the active module does not take, by their position.
+type Refusals = Vec<(usize, Problem)>;
+
+/// Encodes the queries for the active module, and subscribes to those that it takes.
+async fn subscribe(
+    api: &Api,
+    sender: &Sender,
+    queries: &[Query],
+) -> Result<(Subscription, Refusals), Problem> {
+    let cluster = &api.started()?.cluster;
+    let active = || {
+        let active = cluster.converter.active_module(&cluster.state.view());
+        active.map(|it| (it.module.hash, it.module.index)).map_err(|error| error.to_string())
+    };
+    let deadline = api.driver.now() + SUBSCRIBE_TIME_MAX;
+    loop {
+        let attempt = async {
+            let module = active()?;
+            let (mut payloads, mut refusals) = (Vec::new(), Vec::new());
+            for (position, query) in queries.iter().enumerate() {
+                match cluster.encode(&query.request).await {
+                    Ok((_, payload)) => payloads.push((position, payload)),
+                    Err(EncodeError::Refused(problem)) => refusals.push((position, problem)),
+                    Err(EncodeError::NotNow(reason)) => return Err(reason),
+                }
+            }
+            if active()? != module {
+                return Err("the module has changed".to_owned());
+            }
+            Ok((cluster.live_queries.subscribe(sender.asker(), module.0, payloads), refusals))
+        };
+        match attempt.await {
+            Ok(subscribed) => return Ok(subscribed),
+            Err(reason) if api.driver.now() > deadline => return Err(api.gave_up(&reason)),
+            Err(_) => api.driver.sleep(ENCODE_RETRY_PAUSE).await,
+        }
+    }
+}
+
+fn reserve(api: &Api, bytes: usize, queries: usize) -> Result<Reservation, Problem> {
+    api.started()?.cluster.live_queries.reserve(bytes, queries).ok_or_else(|| no_memory(api))
+}
+
+fn no_memory(api: &Api) -> Problem {
+    too_many(api, "their queries and unsent answers need too much memory")
+}
+
+fn too_many(api: &Api, detail: &str) -> Problem {
+    api.refuse_at_limit("too-many-live-queries", "the node has too many live queries", detail)
+}
+
+struct LiveStream {
+    api: Arc<Api>,
+    sender: Sender,
+    queries: Vec<Query>,
+    subscription: Subscription,
+    /// They are sent with the first answers of the subscription.
+    refusals: Refusals,
+    /// The newest index that the reader was told. 0 before the first event.
+    index: u64,
+    check_rights_at: Instant,
+    /// For the event that is being written to the connection.
+    event_memory: Option<Reservation>,
+    _held: (Option<Place>, (OwnedSemaphorePermit, Counted), OwnedSemaphorePermit, Reservation),
+}
+
+impl LiveStream {
+    /// Returns the next event or comment. Fails if the stream must end.
+    async fn next(&mut self) -> Result<String, Problem> {
+        self.event_memory = None;
+        let api = Arc::clone(&self.api);
+        let comment_at = api.driver.now() + KEEP_ALIVE_INTERVAL;
+        let mut stopping = api.stopping();
+        loop {
+            let wake_at = self.check()?.min(comment_at);
+            let next = tokio::select! {
+                biased;
+                _ = stopping.wait_for(|stopping| *stopping) => return Err(api.gave_up("it ends its streams")),
+                next = self.subscription.next() => Some(next),
+                () = tokio::time::sleep_until(wake_at) => None,
+            };
+            self.check()?;
+            // Boxed, because thousands of streams wait above.
+            if let Some(next) = next
+                && let Some(event) = Box::pin(self.handle(next)).await?
+            {
+                return Ok(event);
+            }
+            if api.driver.now() >= comment_at {
+                return Ok(self.comment());
+            }
+        }
+    }
+
+    /// Fails if the reader must get no more answers. Otherwise returns the time at which this may change.
+    fn check(&mut self) -> Result<Instant, Problem> {
+        let (api, now) = (&self.api, self.api.driver.now());
+        let cut_off_at = api.started()?.cluster.live_queries.cut_off_at();
+        if now >= cut_off_at {
+            return Err(unavailable(CUT_OFF));
+        }
+        match &self.sender {
+            Sender::User(user) => {
+                let left =
+                    Duration::from_micros(user.expires_us.saturating_sub(api.driver.wall_us()));
+                if left.is_zero() {
+                    return Err(Problem::unauthorized("the token has expired"));
+                }
+                Ok(cut_off_at.min(now + left.min(KEEP_ALIVE_INTERVAL)))
+            }
+            Sender::Client(client) => {
+                if now >= self.check_rights_at {
+                    if !api.is_current(client) {
+                        return Err(Problem::unauthorized("the rights of the client have changed"));
+                    }
+                    self.check_rights_at = now + RIGHTS_INTERVAL;
+                }
+                Ok(cut_off_at.min(self.check_rights_at))
+            }
+        }
+    }
+
+    fn comment(&mut self) -> String {
+        if self.index == 0 {
+            return ":\n\n".to_owned();
+        }
+        self.index = self.index.max(self.subscription.unchanged_until().unwrap_or(0));
+        format!(": index {}\n\n", self.index)
+    }
+
+    /// Returns an event, unless the reader has the answers already.
+    async fn handle(&mut self, next: Result<Update, End>) -> Result<Option<String>, Problem> {
+        match next {
+            Ok(update) => self.event(update).await,
+            Err(End::ModuleChanged) => {
+                (self.subscription, self.refusals) =
+                    subscribe(&self.api, &self.sender, &self.queries).await?;
+                Ok(None)
+            }
+            Err(End::NoMemory) => Err(no_memory(&self.api)),
+            Err(End::TooSlow) => Err(Problem::new(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "too-slow",
+                "the queries take too long",
+                "the queries of this stream have needed more than two seconds, twice",
+            )),
+        }
+    }
+
+    async fn event(
+        &mut self,
+        Update { index, answers }: Update,
+    ) -> Result<Option<String>, Problem> {
+        let api = Arc::clone(&self.api);
+        let StartedApi { cluster, streams, .. } = api.started()?;
+        let mut data = String::new();
+        for (position, problem) in std::mem::take(&mut self.refusals) {
+            let json = Err(self.json_of(problem));
+            self.queries[position].write_if_changed(&json, &mut data);
+        }
+        for (position, answer) in answers {
+            let convert = || async {
+                let _converting = streams.conversions.acquire().await;
+                let json = answer_json(cluster, &self.sender, index, answer.outcome.clone()).await;
+                // In JSON, the end of a line is only white space. In an event, it would end the data.
+                json.map(|json| json.trim().replace(['\n', '\r'], " "))
+                    .map_err(|it| self.json_of(it))
+            };
+            let json = answer.json.get_or_init(convert).await;
+            self.queries[position].write_if_changed(json, &mut data);
+        }
+        self.index = index;
+        if data.is_empty() {
+            return Ok(None);
+        }
+        self.event_memory = Some(reserve(&api, data.len(), self.queries.len())?);
+        Ok(Some(match data.strip_prefix(',') {
+            Some(fields) => format!("id: {index}\ndata: {{{fields}}}\n\n"),
+            None => format!("id: {index}\n{data}\n\n"),
+        }))
+    }
+
+    fn json_of(&self, problem: Problem) -> String {
+        serde_json::to_string(&self.sender.visible(problem)).expect("a problem has JSON")
+    }
+}
+
+impl Query {
+    /// Appends an answer or problem: as a field after a comma if the query has a label, and otherwise as the lines
+    /// of an event.
+    fn write_if_changed(&mut self, result: &Result<String, String>, data: &mut String) {
+        let (Ok(json) | Err(json)) = result;
+        let hash = half_hash(json.as_bytes());
+        if self.sent.replace(hash) == Some(hash) {
+            return;
+        }
+        match (&self.label, result) {
+            (Some(label), Ok(_)) => data.extend([",", label, r#":{"answer":"#, json, "}"]),
+            (Some(label), Err(_)) => data.extend([",", label, r#":{"problem":"#, json, "}"]),
+            (None, Ok(_)) => data.extend(["data: ", json]),
+            (None, Err(_)) => data.extend(["event: problem\ndata: ", json]),
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! The public keys of the provider. A task fetches them through the discovery document, or reads them from a file.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::http::{Request, StatusCode, Uri, header};
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
+use jsonwebtoken::{Algorithm, DecodingKey};
+use quorate_runtime::drive::{Driver, Instant};
+use quorate_runtime::metrics::Metrics;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::watch;
+
+use super::Provider;
+use crate::outbound::{self, AnyError, Connector};
+
+const FETCH_INTERVAL: Duration = Duration::from_secs(600);
+/// Interval of reading a file, and of attempts after a failure.
+const SHORT_INTERVAL: Duration = Duration::from_secs(10);
+/// Tokens with an unknown key cause at most one fetch in this time.
+const UNKNOWN_KEY_INTERVAL: Duration = Duration::from_secs(60);
+/// Keys stay in use for this long if the provider is down.
+const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Time for both documents.
+const FETCH_TIME_MAX: Duration = Duration::from_secs(10);
+/// Time that a request waits for a fetch.
+const WAIT_TIME_MAX: Duration = Duration::from_secs(3);
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+const NO_KEY: &str = "there is no key for RS256, ES256 or EdDSA";
+
+#[derive(Debug)]
+struct Key {
+    id: Option<String>,
+    algorithm: Algorithm,
+    key: DecodingKey,
+}
+
+#[derive(Debug, Default)]
+struct KnownKeys {
+    keys: Vec<Key>,
+    /// Start of the last attempt that has ended.
+    attempted_at: Option<Instant>,
+}
+
+/// The task ends when this is dropped.
+#[derive(Debug)]
+pub(super) struct ProviderKeys {
+    known: watch::Receiver<KnownKeys>,
+    /// The last time that a token with an unknown key has caused a fetch.
+    asked_at: watch::Sender<Option<Instant>>,
+    driver: Driver,
+}
+
+impl ProviderKeys {
+    pub(super) fn start(provider: &Provider, metrics: &Arc<Metrics>, driver: &Driver) -> Self {
+        let (sender, known) = watch::channel(KnownKeys::default());
+        let (asked_at, asking) = watch::channel(None);
+        driver.task(follow(provider.clone(), sender, asking, Arc::clone(metrics), driver.clone()));
+        Self { known, asked_at, driver: driver.clone() }
+    }
+
+    /// Returns the keys that may have signed a token. Returns `None` if the node has no keys at all.
+    pub(super) async fn find(
+        &self,
+        algorithm: Algorithm,
+        id: Option<&str>,
+    ) -> Option<Vec<DecodingKey>> {
+        let fitting = || {
+            let known = self.known.borrow();
+            let fits = |key: &&Key| {
+                key.algorithm == algorithm && (id.is_none() || key.id.as_deref() == id)
+            };
+            let keys: Vec<_> = known.keys.iter().filter(fits).map(|key| key.key.clone()).collect();
+            (!known.keys.is_empty()).then_some(keys)
+        };
+        if let Some(keys) = fitting().filter(|keys| !keys.is_empty()) {
+            return Some(keys);
+        }
+        // The provider may have a new key.
+        let now = self.driver.now();
+        self.asked_at.send_if_modified(|at| {
+            let is_due = at.is_none_or(|at| now >= at + UNKNOWN_KEY_INTERVAL);
+            if is_due {
+                *at = Some(now);
+            }
+            is_due
+        });
+        let (asked_at, mut known) = (*self.asked_at.borrow(), self.known.clone());
+        let fetched =
+            async { known.wait_for(|known| known.attempted_at >= asked_at).await.is_ok() };
+        let _ = tokio::time::timeout(WAIT_TIME_MAX, fetched).await;
+        fitting()
+    }
+}
+
+async fn follow(
+    provider: Provider,
+    known: watch::Sender<KnownKeys>,
+    mut asking: watch::Receiver<Option<Instant>>,
+    metrics: Arc<Metrics>,
+    driver: Driver,
+) {
+    let issuer = &provider.issuer;
+    let (mut loaded_at, mut last_report) = (driver.now(), None);
+    loop {
+        asking.mark_unchanged();
+        let began = driver.now();
+        let (error, loaded) = match load(&provider, &driver).await {
+            // An empty set counts too, because a provider can withdraw all its keys.
+            Ok(keys) => {
+                loaded_at = began;
+                (keys.is_empty().then(|| NO_KEY.to_owned()), Some(keys))
+            }
+            Err(error) => (Some(error), None),
+        };
+        known.send_modify(|known| {
+            known.attempted_at = Some(began);
+            match loaded {
+                Some(keys) => known.keys = keys,
+                None if began > loaded_at + AGE_MAX => known.keys.clear(),
+                None => {}
+            }
+        });
+        let keys = known.borrow().keys.len();
+        metrics.user_keys.get_or_create(&[]).set(keys as i64);
+        metrics.user_key_failures.inc_by(error.is_some().into());
+        let is_soon = error.is_some() || provider.key_file.is_some();
+        let report = Some((keys, error.clone()));
+        if report != last_report {
+            match error {
+                Some(error) => {
+                    tracing::warn!(issuer, keys, "cannot get the keys for tokens of users: {error}")
+                }
+                None => tracing::info!(issuer, keys, "got the keys for tokens of users"),
+            }
+            last_report = report;
+        }
+        tokio::select! {
+            asked = asking.changed() => if asked.is_err() { return },
+            () = driver.sleep(if is_soon { SHORT_INTERVAL } else { FETCH_INTERVAL }) => {}
+        }
+    }
+}
+
+async fn load(provider: &Provider, driver: &Driver) -> Result<Vec<Key>, String> {
+    if let Some(file) = provider.key_file.clone() {
+        let read = move || read_file(&file).map_err(|error| format!("{}: {error}", file.display()));
+        return driver.blocking(read).await;
+    }
+    let connector = driver.blocking(Connector::with_system_authorities).await;
+    let fetched =
+        tokio::time::timeout(FETCH_TIME_MAX, Box::pin(fetch(&connector, &provider.issuer)));
+    fetched.await.map_err(|_| format!("no answer in {FETCH_TIME_MAX:?}"))?
+}
+
+async fn fetch(connector: &Connector, issuer: &str) -> Result<Vec<Key>, String> {
+    #[derive(Deserialize)]
+    struct Discovery {
+        issuer: String,
+        jwks_uri: String,
+    }
+    let is_local = is_on_loopback(&parse_url(issuer, true)?);
+    let get = async |url: &str| {
+        let parsed = parse_url(url, is_local)?;
+        get(connector, parsed).await.map_err(|error| format!("{url}: {error}"))
+    };
+    let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+    let discovery: Discovery = serde_json::from_slice(&get(&url).await?)
+        .map_err(|error| format!("{url} is no discovery document: {error}"))?;
+    if discovery.issuer != issuer {
+        return Err(format!(
+            "the provider calls itself {:?}; set users.issuer to this",
+            discovery.issuer
+        ));
+    }
+    let url = &discovery.jwks_uri;
+    parse(&get(url).await?).map_err(|error| format!("{url}: {error}"))
+}
+
+async fn get(connector: &Connector, url: Uri) -> Result<Bytes, AnyError> {
+    let stream = connector.connect(&url).await?;
+    let request = Request::get(url).header(header::ACCEPT, "application/json");
+    let request = request.header(header::USER_AGENT, "quorate").body(Body::empty())?;
+    let response = outbound::exchange(stream, request, DOCUMENT_BYTES_MAX).await?;
+    match response.status() {
+        StatusCode::OK => Ok(response.into_body()),
+        status => Err(format!("status {status}").into()),
+    }
+}
+
+/// Checks that a node may fetch keys from this issuer.
+///
+/// # Errors
+/// The reason, for the operator.
+pub fn check_issuer(issuer: &str) -> Result<(), String> {
+    if issuer.contains(['?', '#', '@']) {
+        return Err(format!("{issuer:?} has more than a host, a port and a path"));
+    }
+    parse_url(issuer, true).map(drop)
+}
+
+/// Accepts `https`. With `allows_loopback`, also `http` on this host.
+fn parse_url(text: &str, allows_loopback: bool) -> Result<Uri, String> {
+    let url: Uri = text.parse().map_err(|_| format!("{text:?} is not a URL"))?;
+    match url.scheme_str() {
+        Some("https") => Ok(url),
+        Some("http") if allows_loopback && is_on_loopback(&url) => Ok(url),
+        _ => Err(format!("{text:?} does not begin with https://")),
+    }
+}
+
+fn is_on_loopback(url: &Uri) -> bool {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+/// Checks that a file has a key for tokens. Blocks.
+///
+/// # Errors
+/// The reason, for the operator.
+pub fn check_key_file(file: &Path) -> Result<(), String> {
+    if read_file(file)?.is_empty() { Err(NO_KEY.to_owned()) } else { Ok(()) }
+}
+
+fn read_file(file: &Path) -> Result<Vec<Key>, String> {
+    let mut bytes = Vec::new();
+    File::open(file)
+        .and_then(|file| file.take(DOCUMENT_BYTES_MAX as u64).read_to_end(&mut bytes))
+        .map_err(|error| error.to_string())?;
+    let text = quorate_protocol::text::decode(&bytes)
+        .map_err(|problem| format!("the file is {problem}"))?;
+    parse(text.as_bytes())
+}
+
+/// Reads a JWK set. Leaves out the keys of other algorithms and purposes.
+fn parse(json: &[u8]) -> Result<Vec<Key>, String> {
+    #[derive(Deserialize)]
+    struct KeySet {
+        keys: Vec<Value>,
+    }
+    let set: KeySet =
+        serde_json::from_slice(json).map_err(|error| format!("no JWK set: {error}"))?;
+    Ok(set.keys.into_iter().filter_map(|key| usable(serde_json::from_value(key).ok()?)).collect())
+}
+
+fn usable(jwk: Jwk) -> Option<Key> {
+    let algorithm = match &jwk.algorithm {
+        AlgorithmParameters::RSA(_) => Algorithm::RS256,
+        AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P256 => {
+            Algorithm::ES256
+        }
+        AlgorithmParameters::OctetKeyPair(key) if key.curve == EllipticCurve::Ed25519 => {
+            Algorithm::EdDSA
+        }
+        _ => return None,
+    };
+    let is_for_tokens = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature))
+        && jwk.common.key_algorithm.is_none_or(|named| named == algorithm.into());
+    let key = DecodingKey::from_jwk(&jwk).ok().filter(|_| is_for_tokens)?;
+    Some(Key { id: jwk.common.key_id, algorithm, key })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_provider_on_this_host_needs_no_tls() {
+        for url in [
+            "https://login.example/realm/",
+            "http://127.0.0.1:80",
+            "http://[::1]",
+            "http://localhost",
+        ] {
+            assert_eq!(check_issuer(url), Ok(()));
+        }
+        for url in [
+            "",
+            "login.example",
+            "http://login.example",
+            "http://localhost.example",
+            "http://127.0.0.1@login.example",
+            "https://login.example?realm=a",
+        ] {
+            assert!(check_issuer(url).is_err(), "{url}");
+        }
+        assert!(
+            parse_url("http://127.0.0.1/keys", false).is_err(),
+            "named by a provider elsewhere"
+        );
+    }
+
+    #[test]
+    fn keys_of_other_algorithms_and_purposes_are_left_out() {
+        let set = br#"{"keys":[
+            {"kty":"RSA","kid":"good","n":"AQAB","e":"AQAB"},
+            {"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"},
+            {"kty":"RSA","alg":"PS256","n":"AQAB","e":"AQAB"},
+            {"kty":"EC","crv":"P-384","x":"AQAB","y":"AQAB"},
+            {"kty":"oct","k":"AQAB"},
+            {"kty":"future"},
+            7]}"#;
+        let ids: Vec<_> = parse(set).unwrap().into_iter().map(|key| key.id).collect();
+        assert_eq!(ids, [Some("good".to_owned())]);
+    }
+}

@@ -1,0 +1,211 @@
+//! Limits what one user, and what all users together, can ask of this node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use parking_lot::Mutex;
+use quorate_runtime::drive::{Driver, Instant};
+use quorate_runtime::metrics::{Metrics, Reason, Slug};
+
+use super::User;
+use crate::limits::ApiLimits;
+use crate::problem::Problem;
+
+/// A user may send the commands of this time at once.
+const BURST: Duration = Duration::from_secs(1);
+
+/// Limits of one user on one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UserLimits {
+    /// At least 1.
+    pub commands_per_second: u32,
+    pub requests: usize,
+    pub streams: usize,
+    pub body_bytes: usize,
+}
+
+impl Default for UserLimits {
+    fn default() -> Self {
+        Self { commands_per_second: 20, requests: 16, streams: 8, body_bytes: 64 << 10 }
+    }
+}
+
+/// Something that a user holds for a time.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Use {
+    Request,
+    Stream,
+}
+
+#[derive(Debug)]
+pub(crate) struct Quotas {
+    pub(crate) limits: UserLimits,
+    /// Limits of all users together, by [`Use`]. They leave room for clients.
+    totals_max: [usize; 2],
+    table: Mutex<Table>,
+    metrics: Arc<Metrics>,
+    driver: Driver,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    users: BTreeMap<Arc<str>, Usage>,
+    totals: [usize; 2],
+    /// Idle users are removed when the table has this many.
+    sweep_at: usize,
+}
+
+#[derive(Debug)]
+struct Usage {
+    /// By [`Use`].
+    held: [usize; 2],
+    /// The user has sent the commands that are allowed up to this time.
+    commands_until: Instant,
+}
+
+/// A request or stream counts until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Place {
+    quotas: Arc<Quotas>,
+    user: Arc<str>,
+    kind: Use,
+}
+
+impl Quotas {
+    pub(super) fn new(
+        limits: UserLimits,
+        api: ApiLimits,
+        metrics: &Arc<Metrics>,
+        driver: &Driver,
+    ) -> Self {
+        let totals_max = [api.calls.div_ceil(2), api.streams - api.streams / 8];
+        let (metrics, driver) = (Arc::clone(metrics), driver.clone());
+        Self { limits, totals_max, table: Mutex::default(), metrics, driver }
+    }
+
+    pub(crate) fn take(self: &Arc<Self>, user: &User, kind: Use) -> Result<Place, Problem> {
+        let (limit, what) = match kind {
+            Use::Request => (self.limits.requests, "running requests"),
+            Use::Stream => (self.limits.streams, "live streams"),
+        };
+        let mut table = self.table.lock();
+        let has_room = table.totals[kind as usize] < self.totals_max[kind as usize];
+        let held = &mut table.usage(user, self.driver.now()).held[kind as usize];
+        if *held >= limit {
+            return Err(self.too_many(&format!("a user may have {limit} {what}")));
+        }
+        if !has_room {
+            let (status, title) = (StatusCode::SERVICE_UNAVAILABLE, "the node has too many users");
+            return Err(self.refuse(
+                status,
+                "too-many-users",
+                title,
+                &format!("users have too many {what}"),
+            ));
+        }
+        *held += 1;
+        table.totals[kind as usize] += 1;
+        Ok(Place { quotas: Arc::clone(self), user: Arc::clone(&user.id), kind })
+    }
+
+    pub(crate) fn count_command(&self, user: &User) -> Result<(), Problem> {
+        let (now, rate) = (self.driver.now(), self.limits.commands_per_second);
+        let mut table = self.table.lock();
+        let usage = table.usage(user, now);
+        let until = usage.commands_until.max(now) + BURST / rate;
+        if until > now + BURST {
+            return Err(self.too_many(&format!("a user may send {rate} commands per second")));
+        }
+        usage.commands_until = until;
+        Ok(())
+    }
+
+    fn too_many(&self, detail: &str) -> Problem {
+        let title = "the user has sent too many requests";
+        self.refuse(StatusCode::TOO_MANY_REQUESTS, "too-many-requests", title, detail)
+    }
+
+    /// Logs nothing, because users could fill the log.
+    fn refuse(
+        &self,
+        status: StatusCode,
+        slug: &'static str,
+        title: &'static str,
+        detail: &str,
+    ) -> Problem {
+        self.metrics.http_requests_refused.get_or_create(&Reason { reason: Slug(slug) }).inc();
+        Problem::new(status, slug, title, detail)
+    }
+}
+
+impl Table {
+    fn usage(&mut self, user: &User, now: Instant) -> &mut Usage {
+        if self.users.len() >= self.sweep_at {
+            self.users.retain(|_, usage| usage.held != [0; 2] || usage.commands_until > now);
+            self.sweep_at = 64 + 2 * self.users.len();
+        }
+        self.users
+            .entry(Arc::clone(&user.id))
+            .or_insert(Usage { held: [0; 2], commands_until: now })
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut table = self.quotas.table.lock();
+        table.totals[self.kind as usize] -= 1;
+        if let Some(usage) = table.users.get_mut(&self.user) {
+            usage.held[self.kind as usize] -= 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn quotas() -> Arc<Quotas> {
+        let api = ApiLimits { calls: 40, ..ApiLimits::new(16) };
+        Arc::new(Quotas::new(
+            UserLimits::default(),
+            api,
+            &Arc::default(),
+            &Driver::simulation(0, 0),
+        ))
+    }
+
+    fn user(id: &str) -> User {
+        User::for_tests(id).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_user_has_a_rate_of_commands() {
+        let quotas = quotas();
+        let admitted = |id| (0..100).filter(|_| quotas.count_command(&user(id)).is_ok()).count();
+        assert_eq!((admitted("ann"), admitted("bob"), admitted("ann?role=staff")), (20, 20, 0));
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        assert_eq!(admitted("ann"), 5);
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(admitted("ann"), 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn users_leave_room_for_each_other_and_for_clients() {
+        let quotas = quotas();
+        for (kind, of_one, of_all) in [(Use::Request, 16, 20), (Use::Stream, 8, 14)] {
+            let take =
+                |id| (0..100).filter_map(|_| quotas.take(&user(id), kind).ok()).collect::<Vec<_>>();
+            let (ann, bob) = (take("ann"), take("bob"));
+            assert_eq!((ann.len(), ann.len() + bob.len()), (of_one, of_all));
+            // The table forgets only idle users.
+            (0..1000).for_each(|id| drop(quotas.take(&user(&id.to_string()), kind)));
+            assert!(quotas.table.lock().users.len() < 100);
+            let refusal = |id| quotas.take(&user(id), kind).unwrap_err().slug().to_owned();
+            assert_eq!([refusal("ann"), refusal("bob")], ["too-many-requests", "too-many-users"]);
+            drop(ann);
+            assert_eq!(take("cem").len(), of_one);
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Tells the task of live queries which keys the applied entries have changed.
+
+use parking_lot::{Mutex, MutexGuard};
+use quorate_core::keys;
+
+/// Beyond this, the keys are dropped, and everything counts as changed.
+const BYTES_MAX: usize = 4 << 20;
+
+/// Changes that can affect the answer to a query.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Changes {
+    /// These keys, sorted.
+    Keys(Vec<Vec<u8>>),
+    Everything,
+}
+
+/// Collects changes for one reader. Until the reader asks for them, an entry costs only a lock.
+///
+/// The lock also covers the commit of an entry, and the creation of the reader's view. So the reader gets
+/// exactly the changes between two of its views. With a newer view, the answers of a stream would belong to
+/// different entries. With an older one, a change would get lost.
+#[derive(Debug, Default)]
+pub struct ChangedKeys(Mutex<Collected>);
+
+#[derive(Debug, Default)]
+pub(super) struct Collected {
+    /// Index of the last entry that was recorded.
+    index: u64,
+    /// `None` if everything has changed, or if there is no reader.
+    keys: Option<Vec<Vec<u8>>>,
+    bytes: usize,
+}
+
+impl ChangedKeys {
+    /// Records the keys that an entry writes. Keep the guard until the entry is committed.
+    pub(super) fn record<'a>(
+        &self,
+        index: u64,
+        written: impl Iterator<Item = &'a Vec<u8>>,
+    ) -> MutexGuard<'_, Collected> {
+        let mut collected = self.0.lock();
+        // A snapshot has replaced the entries in a gap.
+        let follows = std::mem::replace(&mut collected.index, index) + 1 == index;
+        if !follows || collected.add(written).is_none() {
+            collected.keys = None;
+        }
+        collected
+    }
+
+    /// Returns a new view with its index, and the changes since the previous one.
+    pub fn take<V>(&self, view: impl FnOnce() -> (V, u64)) -> (V, u64, Changes) {
+        let mut collected = self.0.lock();
+        let (view, index) = view();
+        let next = Collected { index, keys: Some(Vec::new()), bytes: 0 };
+        let taken = std::mem::replace(&mut *collected, next);
+        drop(collected);
+        // The indexes differ after a snapshot.
+        let Some(mut keys) = taken.keys.filter(|_| taken.index == index) else {
+            return (view, index, Changes::Everything);
+        };
+        keys.sort_unstable();
+        keys.dedup();
+        (view, index, Changes::Keys(keys))
+    }
+
+    /// Collects nothing until the next call of [`ChangedKeys::take`].
+    pub fn pause(&self) {
+        self.0.lock().keys = None;
+    }
+}
+
+impl Collected {
+    /// Returns `None` if everything counts as changed.
+    fn add<'a>(&mut self, written: impl Iterator<Item = &'a Vec<u8>>) -> Option<()> {
+        let collected = self.keys.as_mut()?;
+        for key in written {
+            if key == keys::ACTIVE_MODULE || key == keys::LIMITS || self.bytes > BYTES_MAX {
+                return None;
+            }
+            if keys::is_readable_by_module(key) {
+                self.bytes += size_of::<Vec<u8>>() + key.len();
+                collected.push(key.clone());
+            }
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+    use quorate_core::context::MODULE_DATA;
+
+    use super::*;
+
+    fn key(number: u64) -> Vec<u8> {
+        [&[MODULE_DATA], &number.to_be_bytes()[..]].concat()
+    }
+
+    #[test]
+    fn snapshots_new_modules_and_floods_change_everything() {
+        let changed = ChangedKeys::default();
+        let record = |index, keys: &[Vec<u8>]| drop(changed.record(index, keys.iter()));
+        let take = |index| changed.take(|| ((), index)).2;
+        record(1, &[key(1)]);
+        assert_eq!(take(1), Changes::Everything, "there was no reader");
+        record(2, &[keys::META.to_vec(), key(2)]);
+        record(3, &[key(1), key(2)]);
+        assert_eq!(take(3), Changes::Keys(vec![key(1), key(2)]));
+        assert_eq!(take(9), Changes::Everything, "a snapshot");
+        assert_eq!(take(9), Changes::Keys(Vec::new()));
+        record(20, &[key(1)]);
+        assert_eq!(take(20), Changes::Everything, "a snapshot and an entry");
+        let flood = (0..200_000).map(key).collect();
+        for (index, keys) in
+            (21..).zip([vec![keys::ACTIVE_MODULE.to_vec()], vec![keys::LIMITS.to_vec()], flood])
+        {
+            record(index, &keys);
+            assert_eq!(take(index), Changes::Everything, "{index}");
+        }
+    }
+
+    #[test]
+    fn changes_are_exactly_those_between_two_views() {
+        const ENTRIES: u64 = 500;
+        let (changed, applied) = (ChangedKeys::default(), AtomicU64::new(0));
+        let view = || {
+            std::thread::yield_now();
+            let index = applied.load(SeqCst);
+            std::thread::yield_now();
+            ((), index)
+        };
+        changed.take(view);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                for index in 1..=ENTRIES {
+                    let committing = changed.record(index, [key(index)].iter());
+                    applied.store(index, SeqCst);
+                    drop(committing);
+                    std::thread::yield_now();
+                }
+            });
+            let mut seen = 0;
+            while seen < ENTRIES {
+                let ((), index, changes) = changed.take(view);
+                assert_eq!(changes, Changes::Keys((seen + 1..=index).map(key).collect()));
+                seen = index;
+            }
+        });
+    }
+}

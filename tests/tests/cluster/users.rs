@@ -1,0 +1,329 @@
+//! Users with tokens of a provider, on real processes with identities.
+
+use std::cell::Cell;
+use std::fs;
+use std::path::Path;
+
+use quorate_protocol::NodeId;
+use quorate_tests::till::till;
+use quorate_tests::{Cluster, NEEDS_OPERATOR, Settings, wait_for};
+use ring::hmac;
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::live::{open, start};
+
+mod provider;
+
+use provider::{Key, Provider, base64, now, token};
+
+const NODE: NodeId = NodeId(1);
+
+fn settings(nodes: u16, tables: String) -> Settings {
+    Settings { nodes, secure: true, http: true, tables, ..Settings::default() }
+}
+
+fn bearer(token: &str) -> String {
+    format!("Authorization: Bearer {token}\r\n")
+}
+
+fn client(cluster: &Cluster) -> String {
+    bearer(fs::read_to_string(cluster.keys().join("billing/token")).unwrap().trim())
+}
+
+async fn post(cluster: &Cluster, node: NodeId, path: &str, headers: &str) -> (u16, Value) {
+    let (status, body) = cluster.post(node, path, headers, "").await.unwrap();
+    (status, serde_json::from_str(&body).unwrap())
+}
+
+/// Sends a request without a body, and returns the whole response.
+async fn request(cluster: &Cluster, method_and_path: &str, headers: &str) -> String {
+    let mut stream = TcpStream::connect(cluster.http_address(NODE)).await.unwrap();
+    let head = format!("{method_and_path} HTTP/1.0\r\nHost: api.shop.example\r\n{headers}\r\n");
+    stream.write_all(head.as_bytes()).await.unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
+}
+
+fn any_file_has(path: &Path, text: &str) -> bool {
+    if path.is_dir() {
+        return fs::read_dir(path).unwrap().any(|file| any_file_has(&file.unwrap().path(), text));
+    }
+    // The reserve for a full disk is large, and has only zeros.
+    let is_small = fs::metadata(path).unwrap().len() < 32 << 20;
+    is_small && String::from_utf8_lossy(&fs::read(path).unwrap()).contains(text)
+}
+
+#[tokio::test]
+async fn only_valid_tokens_of_the_provider_are_accepted() {
+    let (key, other, stranger) = (Key::ed25519("ed"), Key::p256("ec"), Key::ed25519("ed"));
+    let provider = Provider::start(&[&key, &other]).await;
+    let (cluster, _module) = start(settings(1, provider.table())).await;
+    let claims = provider.claims("ann");
+    let with = |name: &str, value: Value| {
+        let mut claims = claims.clone();
+        claims[name] = value;
+        claims.as_object_mut().unwrap().retain(|_, value| !value.is_null());
+        key.token(&claims)
+    };
+    for (token, claims) in [
+        (other.token(&claims), json!({})),
+        (token(&json!({"alg": "EdDSA"}), &claims, &key.sign), json!({})),
+        (with("role", json!(["staff"])), json!({"role": ["staff"]})),
+        (with("email", json!("ann@shop.example")), json!({})),
+        (with("aud", json!(["other", "orders"])), json!({})),
+        (with("exp", json!(now() - 5)), json!({})),
+    ] {
+        for path in ["/v1/call/w", "/v1/query/w", "/v1/query/w?stale"] {
+            let answer = post(&cluster, NODE, path, &bearer(&token)).await;
+            assert_eq!(answer, (200, json!({"id": "ann", "claims": claims})), "{path}");
+        }
+    }
+
+    let valid = key.token(&claims);
+    let changed =
+        valid.replace(&base64(claims.to_string()), &base64(provider.claims("bob").to_string()));
+    let public = hmac::Key::new(hmac::HMAC_SHA256, key.public["x"].as_str().unwrap().as_bytes());
+    let with_public = |message: &[u8]| hmac::sign(&public, message).as_ref().to_vec();
+    for (name, token) in [
+        ("wrong issuer", with("iss", json!("https://login.example"))),
+        ("no issuer", with("iss", Value::Null)),
+        ("wrong audience", with("aud", json!("other"))),
+        ("no audience", with("aud", Value::Null)),
+        ("expired", with("exp", json!(now() - 120))),
+        ("no expiry", with("exp", Value::Null)),
+        ("not yet valid", with("nbf", json!(now() + 600))),
+        ("no subject", with("sub", Value::Null)),
+        ("empty subject", with("sub", json!(""))),
+        ("large claim", with("role", json!("x".repeat(1024)))),
+        ("large token", with("other", json!("x".repeat(8192)))),
+        ("changed payload", changed),
+        ("another key with the same id", stranger.token(&claims)),
+        ("unknown key", Key::ed25519("new").token(&claims)),
+        (
+            "own key",
+            token(&json!({"alg": "EdDSA", "jwk": stranger.public}), &claims, &stranger.sign),
+        ),
+        ("key of another type", token(&json!({"alg": "ES256", "kid": "ed"}), &claims, &key.sign)),
+        ("no algorithm", token(&json!({"alg": "none"}), &claims, |_| Vec::new())),
+        (
+            "public key as a secret",
+            token(&json!({"alg": "HS256", "kid": "ed"}), &claims, with_public),
+        ),
+        ("test user", "dev:ann".to_owned()),
+        ("no JWT", "a.b.c".to_owned()),
+    ] {
+        let (status, problem) = post(&cluster, NODE, "/v1/call/c", &bearer(&token)).await;
+        assert_eq!((status, &problem["type"]), (401, &json!("urn:quorate:unauthorized")), "{name}");
+    }
+    assert_eq!(post(&cluster, NODE, "/v1/call/c", "").await.0, 401);
+    assert_eq!(post(&cluster, NODE, "/v1/query/c", &client(&cluster)).await, (200, json!(0)));
+    assert_eq!(provider.key_requests(), 2, "one at the start, and one for all unknown keys");
+}
+
+#[tokio::test]
+async fn users_reach_only_calls_and_queries_within_their_limits() {
+    let key = Key::ed25519("ed");
+    let provider = Provider::start(&[&key]).await;
+    let tables =
+        provider.table() + "commands-per-second = 1\n[http]\norigins = ['https://shop.example']";
+    let (cluster, _module) = start(settings(1, tables)).await;
+    let user = |id: &str| bearer(&key.token(&provider.claims(id)));
+
+    // The error for an unknown path lists all routes, so a new one fails here until it is in a list.
+    let (_, unknown) = post(&cluster, NODE, "/v1/unknown", &user("ann")).await;
+    let words = unknown["detail"].as_str().unwrap().split([' ', ',']);
+    for path in words.filter(|word| word.starts_with('/')) {
+        let (method, is_open) = match path {
+            "/v1/call" | "/v1/query" | "/v1/live" => ("POST", true),
+            "/v1/stream" | "/v1/ack" | "/v1/close" => ("POST", false),
+            "/v1/schema" | "/openapi.json" => ("GET", false),
+            _ => panic!("may users use {path}?"),
+        };
+        let line = format!("{method} {path}");
+        let response = request(&cluster, &line, &user(path)).await;
+        assert_eq!(response.contains("urn:quorate:forbidden"), !is_open, "{line}: {response}");
+        let session = format!("{}Quorate-Session: any\r\n", user(path));
+        assert!(
+            request(&cluster, &line, &session).await.contains("urn:quorate:forbidden"),
+            "{line}"
+        );
+    }
+
+    let page = "Origin: https://shop.example\r\n";
+    let preflight = request(&cluster, "OPTIONS /v1/live", page).await;
+    assert!(
+        preflight.contains(" 204 ") && preflight.contains("headers: authorization"),
+        "{preflight}"
+    );
+    let refused = request(&cluster, "POST /v1/live", &format!("{page}{}", bearer("a.b.c"))).await;
+    assert!(
+        refused.contains(" 401 ") && refused.contains("allow-origin: https://shop.example"),
+        "{refused}"
+    );
+    let foreign = format!("Origin: https://other.example\r\n{}", user("ann"));
+    assert!(request(&cluster, "POST /v1/query/c", &foreign).await.contains("foreign-page"));
+
+    for path in ["/v1/call/f", "/v1/query/f"] {
+        let (status, problem) = post(&cluster, NODE, path, &user("bob")).await;
+        assert_eq!((status, &problem["detail"]), (403, &json!("not for you")), "{problem}");
+    }
+    for (headers, shows_trap) in [(user("cem"), false), (client(&cluster), true)] {
+        let (status, problem) = post(&cluster, NODE, "/v1/call/p", &headers).await;
+        assert_eq!(
+            (status, problem.to_string().contains("wasm-trap")),
+            (500, shows_trap),
+            "{problem}"
+        );
+    }
+    let large = format!("\"{}\"", "c".repeat(64 << 10));
+    for (headers, status) in [(user("dan"), 413), (client(&cluster), 200)] {
+        assert_eq!(cluster.post(NODE, "/v1/query", &headers, &large).await.unwrap().0, status);
+    }
+    let eve = user("eve");
+    let too_quick = async || {
+        Some(request(&cluster, "POST /v1/call/e", &eve).await).filter(|it| it.contains(" 429 "))
+    };
+    assert!(
+        wait_for("a command is too early", too_quick).await.unwrap().contains("retry-after: 1")
+    );
+
+    let mut claims = provider.claims("ann");
+    claims["exp"] = json!(now() + 3);
+    let mut events = open(&cluster, NODE, "/v1/live/c", &bearer(&key.token(&claims)), "").await;
+    assert_eq!(events.next().await.unwrap().data, 0);
+    let end = events.next().await.unwrap();
+    assert!(end.kind == "end" && end.data["status"] == 401, "{end:?}");
+}
+
+#[tokio::test]
+async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
+    let (old, new) = (Key::ed25519("old"), Key::p256("new"));
+    let provider = Provider::start(&[&old]).await;
+    let (mut cluster, _module) = start(settings(1, provider.table())).await;
+    let [old_token, new_token] =
+        [&old, &new].map(|key| key.token(&provider.claims("ann-with-a-long-id")));
+    let status = async |cluster: &Cluster, token: &str| {
+        post(cluster, NODE, "/v1/call/c", &bearer(token)).await.0
+    };
+    assert_eq!(status(&cluster, &old_token).await, 200);
+    provider.publish(&[&new]);
+    assert_eq!(
+        (status(&cluster, &new_token).await, status(&cluster, &old_token).await),
+        (200, 401)
+    );
+
+    // The restart allows another fetch for an unknown key, which fails.
+    for has_keys in [true, false] {
+        cluster.stop_node(NODE).await.unwrap();
+        cluster.restart_node(NODE).unwrap();
+        cluster.wait_until_ready(NODE).await.unwrap();
+        if has_keys {
+            assert_eq!(status(&cluster, &new_token).await, 200);
+            provider.go_down();
+            assert_eq!(status(&cluster, &old_token).await, 401);
+        }
+        assert_eq!(status(&cluster, &new_token).await, if has_keys { 200 } else { 503 });
+        let metrics = cluster.metrics(NODE).await.unwrap();
+        assert!(metrics.get("quorate_user_key_failures_total") > 0);
+        assert!(cluster.output(NODE).contains("openid-configuration: status 502"));
+    }
+    assert_eq!(post(&cluster, NODE, "/v1/query/c", &client(&cluster)).await, (200, json!(4)));
+
+    cluster.stop_node(NODE).await.unwrap();
+    let data = cluster.data_dir(NODE);
+    assert!(any_file_has(&data, "ann-with-a-long-id"));
+    let signature = new_token.rsplit('.').next().unwrap();
+    assert!(!any_file_has(&data, signature) && !cluster.log(NODE).contains(signature));
+}
+
+#[tokio::test]
+async fn kv_refuses_users_whose_keys_come_from_a_file() {
+    const RS256: &str = include_str!("users/rs256.json");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("jwks.json");
+    fs::write(&file, RS256).unwrap();
+    let table =
+        format!("[users]\nissuer = 'https://login.example'\naudience = 'orders'\nkeys = {file:?}");
+    let mut cluster = Cluster::start_with(settings(1, table)).await.unwrap();
+    let parts: Vec<String> =
+        serde_json::from_value(RS256.parse::<Value>().unwrap()["parts"].take()).unwrap();
+    let ann = bearer(&parts.join("."));
+    let before = cluster.metrics(NODE).await.unwrap().get("quorate_module_calls_total");
+    for (path, body) in [
+        ("/v1/call/set", r#"{"key":"a","value":"1"}"#),
+        ("/v1/call/unknown", ""),
+        ("/v1/query/get", r#"{"key":"a"}"#),
+        ("/v1/query/get?stale", r#"{"key":"a"}"#),
+        ("/v1/live/get", r#"{"key":"a"}"#),
+    ] {
+        let (status, problem) = cluster.post(NODE, path, &ann, body).await.unwrap();
+        assert!(status == 403 && problem.contains("not open to users"), "{path}: {problem}");
+    }
+    assert_eq!(cluster.metrics(NODE).await.unwrap().get("quorate_module_calls_total"), before);
+    let changed = bearer(&[&*parts[0], &base64("{}"), &*parts[2]].join("."));
+    let (status, problem) = post(&cluster, NODE, "/v1/query/get", &changed).await;
+    assert_eq!(
+        (status, &problem["detail"]),
+        (401, &json!("no key of the provider has signed the token"))
+    );
+
+    cluster.stop_node(NODE).await.unwrap();
+    fs::write(&file, r#"{"keys":[]}"#).unwrap();
+    cluster.restart_node(NODE).unwrap();
+    assert_eq!(cluster.wait_until_ended(NODE).await.unwrap().code(), Some(NEEDS_OPERATOR));
+    assert!(
+        cluster.output(NODE).contains("jwks.json: there is no key"),
+        "{}",
+        cluster.output(NODE)
+    );
+}
+
+#[tokio::test]
+async fn users_have_their_own_idempotency_keys_and_a_rollback_locks_them_out() {
+    let key = Key::ed25519("ed");
+    let provider = Provider::start(&[&key]).await;
+    let (cluster, directory) =
+        start(settings(3, provider.table() + "commands-per-second = 10000")).await;
+    let user = |id: &str| bearer(&key.token(&provider.claims(id)));
+    // A user may have the name of a client.
+    let senders = [user("ann"), user("billing"), client(&cluster)];
+    for node in cluster.ids() {
+        for (count, sender) in (1..).zip(&senders) {
+            let headers = format!("{sender}Idempotency-Key: same\r\n");
+            assert_eq!(post(&cluster, node, "/v1/call/c", &headers).await, (200, json!(count)));
+        }
+    }
+
+    let closed = directory.path().join("closed.wasm");
+    fs::write(&closed, till(false)).unwrap();
+    let mut deploy = cluster.quorate_command(&[
+        "module",
+        "deploy",
+        closed.to_str().unwrap(),
+        "--yes",
+        "--timeout=60s",
+    ]);
+    let deploy = tokio::task::spawn_blocking(move || deploy.output().unwrap());
+    let (applied, ann) = (Cell::new(0), user("ann"));
+    let load = async |node| loop {
+        let was_deployed = deploy.is_finished();
+        match post(&cluster, node, "/v1/call/d", &ann).await {
+            (200, _) if !was_deployed => applied.set(applied.get() + 1),
+            (status, answer) => return (status, answer),
+        }
+    };
+    let ends = futures::future::join_all(cluster.ids().into_iter().map(&load)).await;
+    let output = deploy.await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(ends.iter().all(|(status, _)| *status == 403), "{ends:?}");
+    let client = client(&cluster);
+    assert_eq!(post(&cluster, NODE, "/v1/query/d", &client).await.1, applied.get());
+    assert_eq!(
+        post(&cluster, NODE, "/v1/query/z", &client).await.1,
+        1,
+        "only the client's command"
+    );
+}

@@ -1,0 +1,321 @@
+//! Live queries, through the HTTP API of nodes in memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use quorate_core::stored_modules::hash_of;
+use quorate_gateway::genesis::Genesis;
+use quorate_gateway::live_queries::{End, Subscription};
+use quorate_gateway::module_queries::Asker;
+use quorate_http::users::UserOptions;
+use quorate_http::{ApiLimits, ApiOptions, SimulatedApi};
+use quorate_protocol::v2::Outcome;
+use quorate_raft::rpc::Kind;
+use quorate_tests::events::Event;
+use quorate_tests::till::till;
+use serde_json::{Map, Value, json};
+use tokio::io::DuplexStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::backups::deploy;
+use crate::memory::{Cluster, Host, limits, wait_until};
+
+type Events = quorate_tests::events::Events<DuplexStream>;
+
+const ANN: &str = "Authorization: Bearer dev:ann\r\n";
+const LIVE_QUERIES_MAX: usize = 70;
+
+/// Starts a cluster with the module till, and with a short log.
+pub(crate) async fn start(for_users: bool) -> Cluster {
+    Cluster::start_with(move |_, setup| {
+        setup.environment.genesis = Arc::new(Genesis::new(limits(), till(for_users)));
+        setup.settings.log_keep_bytes = 1;
+        setup.settings.tuning.log_entries_kept_min = 32;
+    })
+    .await
+}
+
+/// Returns the index of the command.
+async fn call(cluster: &Cluster, letter: &str) -> u64 {
+    crate::backups::call(cluster, format!("{letter:?}").as_bytes()).await
+}
+
+async fn follower(cluster: &Cluster) -> &Host {
+    &cluster.hosts[&cluster.follower(cluster.leader().await)]
+}
+
+struct Api {
+    api: SimulatedApi,
+    stop: watch::Sender<bool>,
+    accepts_clients: Arc<AtomicBool>,
+}
+
+impl Api {
+    fn of(Host { group, driver, metrics, .. }: &Host) -> Self {
+        let (stop, stopping) = watch::channel(false);
+        let accepts_clients = Arc::new(AtomicBool::new(true));
+        let accepts = Arc::clone(&accepts_clients);
+        let options = ApiOptions {
+            address: ([127, 0, 0, 1], 0).into(),
+            own_name: "localhost".to_owned(),
+            origins: Vec::new(),
+            clients: Arc::new(move |_| {
+                accepts.load(Ordering::Relaxed).then_some(None).ok_or("removed")
+            }),
+            users: UserOptions { accepts_test_users: true, ..UserOptions::default() },
+            tls: None,
+            limits: ApiLimits::new(16),
+            live_queries_max: LIVE_QUERIES_MAX,
+            metrics: Arc::clone(metrics),
+            stopping,
+        };
+        let cluster = quorate_http::Cluster {
+            driver: driver.clone(),
+            consensus: group.consensus().clone(),
+            converter: group.converter().clone(),
+            queries: group.queries().clone(),
+            live_queries: group.live_queries().clone(),
+            state: group.state().clone(),
+            apply_status: Arc::clone(group.apply_status()),
+            key: None,
+            transport: None,
+        };
+        Self {
+            api: SimulatedApi::new(options, cluster, Duration::from_secs(2)),
+            stop,
+            accepts_clients,
+        }
+    }
+
+    async fn open(&self, path: &str, headers: &str, body: &str) -> Events {
+        let (client, server) = tokio::io::duplex(16 << 10);
+        tokio::spawn(self.api.clone().serve(Box::new(server)));
+        Events::open(client, path, headers, body).await.unwrap()
+    }
+
+    /// Opens the live query of a letter, and takes its first answer.
+    async fn watch(&self, letter: &str, headers: &str) -> (Events, Value) {
+        let mut events = self.open(&format!("/v1/live/{letter}"), headers, "").await;
+        assert_eq!(events.status, 200, "{}", events.head);
+        let first = events.next().await.unwrap().data;
+        (events, first)
+    }
+}
+
+/// Returns the kind of an event, and the status of its problem.
+fn ending(event: &Event) -> (&str, Option<u64>) {
+    (&event.kind, event.data["status"].as_u64())
+}
+
+fn subscribe(host: &Host, payloads: impl Iterator<Item = String>) -> Subscription {
+    let payloads = payloads.map(|text| format!("{text:?}").into_bytes()).enumerate().collect();
+    host.group.live_queries().subscribe(Asker::Client(None), hash_of(&till(true)), payloads)
+}
+
+/// Returns the next answer of the first query.
+async fn next_answer(subscription: &Subscription) -> Outcome {
+    let update = timeout(Duration::from_secs(60), subscription.next()).await;
+    update.expect("an update arrives").unwrap().answers[&0].outcome.clone()
+}
+
+#[tokio::test(start_paused = true)]
+async fn query_runs_again_only_when_a_key_that_it_has_read_changes() {
+    let cluster = start(true).await;
+    let host = follower(&cluster).await;
+    let api = Api::of(host);
+    let (mut events, first) = api.watch("c", "").await;
+    assert!(events.head.contains("x-accel-buffering: no"), "{}", events.head);
+    assert_eq!(first, 0, "the key does not exist yet");
+    let index = call(&cluster, "c").await;
+    assert_eq!(events.next().await.unwrap(), Event { kind: String::new(), index, data: json!(1) });
+
+    let (index, silent_since) = (call(&cluster, "d").await, Instant::now());
+    let comment = events.next_or_comment().await.unwrap().unwrap();
+    assert!(comment.kind == "comment" && comment.index >= index, "{comment:?} {index}");
+    assert!(silent_since.elapsed() < Duration::from_secs(5));
+    assert_eq!((host.metrics.live_query_runs.get(), host.metrics.live_queries.get()), (2, 1));
+    drop(events);
+    wait_until("the node forgets the query", || host.metrics.live_queries.get() == 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn event_has_the_changed_answers_and_problems_by_name() {
+    let cluster = start(true).await;
+    let api = Api::of(follower(&cluster).await);
+    let mut events =
+        api.open("/v1/live", "", r#"{"a":"a","b\n":"b","c":"c","f":"f","p":"p"}"#).await;
+    let first = events.next().await.unwrap().data;
+    assert_eq!(first.as_object().unwrap().len(), 5);
+    assert_eq!([&first["f"]["problem"]["status"], &first["p"]["problem"]["status"]], [403, 500]);
+    call(&cluster, "t").await;
+    assert_eq!(
+        events.next().await.unwrap().data,
+        json!({"a": {"answer": -1}, "b\n": {"answer": 1}})
+    );
+
+    let mut events = api.open("/v1/live/p", "", "").await;
+    assert_eq!(ending(&events.next().await.unwrap()), ("problem", Some(500)));
+    assert_eq!(events.next_or_comment().await.unwrap().unwrap().kind, "comment", "it stays open");
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_answer_of_a_slow_follower_has_every_acknowledged_command() {
+    let cluster = start(true).await;
+    let host = follower(&cluster).await;
+    host.driver.slow_apply(Duration::from_millis(200));
+    for _ in 0..10 {
+        call(&cluster, "c").await;
+    }
+    assert_eq!(Api::of(host).watch("c", "").await.1, 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_is_cut_off_ends_its_streams_and_the_others_go_on() {
+    for cuts_leader in [false, true] {
+        let cluster = start(true).await;
+        let leader = cluster.leader().await;
+        let cut = if cuts_leader { leader } else { cluster.follower(leader) };
+        let apis = [cut, cluster.follower(cut)].map(|node| Api::of(&cluster.hosts[&node]));
+        let (mut ended, mut other) =
+            (apis[0].watch("c", "").await.0, apis[1].watch("c", "").await.0);
+        cluster.network.isolate(cut);
+        let cut_at = Instant::now();
+        assert_eq!(ending(&ended.next().await.unwrap()), ("end", Some(503)));
+        assert!(cut_at.elapsed() < Duration::from_secs(10));
+        assert_eq!(ended.next_or_comment().await.unwrap(), None);
+        assert_eq!(apis[0].open("/v1/live/c", "", "").await.status, 503);
+
+        cluster.network.heal();
+        sleep(Duration::from_secs(10)).await;
+        call(&cluster, "c").await;
+        assert_eq!(other.next().await.unwrap().data, 1);
+        assert_eq!(apis[0].watch("c", "").await.1, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_within_a_snapshot_arrives() {
+    let cluster = start(true).await;
+    let leader = cluster.leader().await;
+    let node = cluster.follower(leader);
+    let subscription = subscribe(&cluster.hosts[&node], ["c".to_owned()].into_iter());
+    assert_eq!(next_answer(&subscription).await, Outcome::Success { payload: b"0".into() });
+    cluster.network.isolate(node);
+    let index = call(&cluster, "c").await;
+    for _ in 0..80 {
+        call(&cluster, "d").await;
+    }
+    wait_until("the leader purges the entry", || cluster.hosts[&leader].first_entry() > index)
+        .await;
+    cluster.network.heal();
+    assert_eq!(next_answer(&subscription).await, Outcome::Success { payload: b"1".into() });
+    assert!(cluster.network.calls(Kind::SnapshotInstall) > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_follow_a_deployment_and_a_rollback() {
+    let cluster = start(false).await;
+    let api = Api::of(follower(&cluster).await);
+    let (mut client, _) = api.watch("c", "").await;
+    assert_eq!(api.open("/v1/live/c", ANN, "").await.status, 403);
+    let mut user = api.open("/v1/live", ANN, r#"{"x":"c"}"#).await;
+    assert_eq!(user.next().await.unwrap().data["x"]["problem"]["status"], 403);
+    deploy(&cluster, &till(true)).await;
+    assert_eq!(user.next().await.unwrap().data["x"]["answer"], 0);
+    deploy(&cluster, &till(false)).await;
+    assert_eq!(user.next().await.unwrap().data["x"]["problem"]["status"], 403);
+    call(&cluster, "c").await;
+    assert_eq!(client.next().await.unwrap().data, 1, "the equal answers were not sent");
+    assert_eq!(user.next_or_comment().await.unwrap().unwrap().kind, "comment");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_equal_senders_share_a_run() {
+    let cluster = start(true).await;
+    let host = follower(&cluster).await;
+    let api = Api::of(host);
+    let mut streams = Vec::new();
+    for (token, id, claims) in [
+        ("ann", "ann", json!({})),
+        ("ann", "ann", json!({})),
+        ("ann?role=staff", "ann", json!({"role": "staff"})),
+        ("bob", "bob", json!({})),
+    ] {
+        let header = format!("Authorization: Bearer dev:{token}\r\n");
+        assert_eq!(api.watch("w", &header).await.1, json!({"id": id, "claims": claims}));
+        streams.push(api.watch("c", &header).await.0);
+    }
+    streams.push(api.watch("c", "").await.0);
+    let runs = host.metrics.live_query_runs.get();
+    call(&cluster, "c").await;
+    for stream in &mut streams {
+        assert_eq!(stream.next().await.unwrap().data, 1);
+    }
+    assert_eq!(host.metrics.live_query_runs.get() - runs, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_beyond_the_limits_are_refused() {
+    let cluster = start(true).await;
+    let api = Api::of(follower(&cluster).await);
+    let queries = |count: usize| {
+        Value::Object((0..count).map(|n| (n.to_string(), json!("c"))).collect::<Map<_, _>>())
+            .to_string()
+    };
+    for body in [&queries(65), "{}", "[]", ""] {
+        assert_eq!(api.open("/v1/live", "", body).await.status, 400, "{body}");
+    }
+    let full = api.open("/v1/live", "", &queries(64)).await;
+    let refused = api.open("/v1/live", "", &queries(LIVE_QUERIES_MAX - 63)).await;
+    assert_eq!(refused.problem().await.unwrap()["type"], "urn:quorate:too-many-live-queries");
+    drop(full);
+    sleep(Duration::from_millis(100)).await;
+    assert_eq!(api.open("/v1/live", "", &queries(64)).await.status, 200);
+
+    let mut of_ann = Vec::new();
+    for _ in 0..8 {
+        of_ann.push(api.watch("c", ANN).await);
+    }
+    assert_eq!(api.open("/v1/live/c", ANN, "").await.status, 429);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_keeps_only_the_newest_answer_for_a_reader_that_does_not_read() {
+    let cluster = start(true).await;
+    let api = Api::of(follower(&cluster).await);
+    let (mut events, _) = api.watch("l", "").await;
+    for _ in 0..50 {
+        call(&cluster, "c").await;
+        sleep(Duration::from_millis(300)).await;
+    }
+    // The connection had room for a part of the first answer.
+    assert_eq!(events.next().await.unwrap().data, json!([1]));
+    assert_eq!(events.next().await.unwrap().data, json!([50]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_subscriptions_end_at_the_limit_of_memory_and_small_ones_go_on() {
+    let cluster = start(true).await;
+    let host = follower(&cluster).await;
+    let large = |count| subscribe(host, (0..count).map(|n| format!("l{n}")));
+    let unread = large(1020);
+    sleep(Duration::from_secs(1)).await;
+    let small = subscribe(host, ["c".to_owned()].into_iter());
+    assert_eq!(large(8).next().await.unwrap_err(), End::NoMemory);
+    assert_eq!(next_answer(&small).await, Outcome::Success { payload: b"0".into() });
+    drop(unread);
+    assert_eq!(large(8).next().await.unwrap().answers.len(), 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stream_ends_when_its_client_is_removed_or_the_node_stops() {
+    let cluster = start(true).await;
+    let api = Api::of(follower(&cluster).await);
+    let (mut client, mut user) = (api.watch("c", "").await.0, api.watch("c", ANN).await.0);
+    api.accepts_clients.store(false, Ordering::Relaxed);
+    assert_eq!(ending(&client.next().await.unwrap()), ("end", Some(401)));
+    api.stop.send_replace(true);
+    assert_eq!(user.next().await.unwrap().data["type"], "urn:quorate:stopping");
+}
