@@ -13,6 +13,7 @@ mod failover;
 mod growth;
 mod http;
 mod library;
+mod live;
 mod load;
 mod machine;
 mod migrate;
@@ -57,6 +58,8 @@ enum Command {
     Encryption(encryption::Arguments),
     /// Measure queries and commands, alone and at the same time
     Queries(queries::Arguments),
+    /// Measure the delay and the memory of live queries
+    Live(live::Arguments),
     /// Measure new sessions, single requests, queries and idle sessions
     Sessions(sessions::Arguments),
     /// Measure the time until a killed leader is replaced
@@ -92,6 +95,7 @@ async fn measure() -> Result<()> {
         Command::Queries(arguments) => {
             queries::run(cluster::start(binary).await?, &arguments).await
         }
+        Command::Live(arguments) => live::run(binary, &arguments).await,
         Command::Sessions(arguments) => sessions::run(binary, &arguments).await,
         Command::Failover(arguments) => {
             failover::run(cluster::start(binary).await?, &arguments).await

@@ -1,0 +1,210 @@
+//! Live queries on one follower: the time from the response to a command until the new answers arrive, and the
+//! memory of a subscription.
+//!
+//! Each key of kv has ten subscriptions. Their queries are scans with different limits, so they share no run. The
+//! value of a key is the number of its writes. If an answer is skipped, its write counts as arrived with the next.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use futures::future::try_join_all;
+use futures::{StreamExt as _, TryStreamExt as _};
+use quorate_tests::events::Events;
+use quorate_tests::{Cluster, Settings, raise_descriptor_limit};
+use serde_json::{Map, Value, json};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+use crate::closed_loop::Connection as _;
+use crate::cluster;
+use crate::http::{HttpConnection, KvRoutes};
+
+const SUBSCRIPTIONS_PER_KEY: usize = 10;
+/// Connections that write. Each key has only one, so its writes are in order.
+const WRITERS: usize = 25;
+/// Streams that are being opened at one time.
+const OPENING_MAX: usize = 100;
+
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// Numbers of live queries
+    #[arg(long, value_delimiter = ',', default_value = "1000,10000")]
+    subscriptions: Vec<usize>,
+    /// Numbers of queries in each stream
+    #[arg(long, value_delimiter = ',', default_value = "1,10")]
+    per_stream: Vec<usize>,
+    /// Writes per second
+    #[arg(long, default_value_t = 500)]
+    writes: usize,
+    /// Length of each measurement
+    #[arg(long, default_value_t = 10)]
+    seconds: usize,
+}
+
+/// A key, the number of its write, and the time of a response or an answer.
+type Seen = (usize, usize, Instant);
+
+pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<()> {
+    raise_descriptor_limit()?;
+    println!(
+        "subscriptions  per stream  writes/s  runs/s  p50 ms  p99 ms  max ms  KiB each  CPU of the node"
+    );
+    for &subscriptions in &arguments.subscriptions {
+        for &per_stream in &arguments.per_stream {
+            ensure!(
+                subscriptions >= SUBSCRIPTIONS_PER_KEY && per_stream > 0,
+                "too few subscriptions"
+            );
+            let tables = format!(
+                "[http]\nstreams-max = {subscriptions}\nlive-queries-max = {subscriptions}"
+            );
+            let settings = Settings { http: true, tables, ..cluster::settings(binary) };
+            let cluster = Cluster::start_with(settings).await?;
+            Box::pin(measure(
+                cluster,
+                subscriptions / SUBSCRIPTIONS_PER_KEY,
+                per_stream,
+                arguments,
+            ))
+            .await?;
+        }
+    }
+    Ok(())
+}
+
+async fn measure(
+    mut cluster: Cluster,
+    keys: usize,
+    per_stream: usize,
+    arguments: &Arguments,
+) -> Result<()> {
+    let (leader, node) = (cluster.wait_for_leader().await?, cluster.follower().await?);
+    let (writes_to, address) = (cluster.http_address(leader), cluster.http_address(node));
+    let subscriptions = keys * SUBSCRIPTIONS_PER_KEY;
+    // The first query of a node creates threads and instances.
+    drop(subscribe(address, &[0], keys).await?);
+    let idle = cluster.usage(node)?;
+    let numbers: Vec<usize> = (0..subscriptions).collect();
+    let opening = numbers.chunks(per_stream).map(|numbers| subscribe(address, numbers, keys));
+    let streams: Vec<_> =
+        futures::stream::iter(opening).buffer_unordered(OPENING_MAX).try_collect().await?;
+    let subscribed = cluster.usage(node)?;
+    let runs = async || {
+        Ok::<_, anyhow::Error>(cluster.metrics(node).await?.get("quorate_live_query_runs_total"))
+    };
+    let runs_before = runs().await?;
+
+    let total = arguments.writes * arguments.seconds;
+    let (done, is_done) = watch::channel(false);
+    let readers: Vec<_> =
+        streams.into_iter().map(|it| tokio::spawn(read(it, is_done.clone()))).collect();
+    let began = Instant::now();
+    let due =
+        |write: usize| began + Duration::from_secs_f64(write as f64 / arguments.writes as f64);
+    let writers = (0..WRITERS).map(|writer| {
+        let own = (0..total).filter(|write| write % keys % WRITERS == writer);
+        tokio::spawn(write(
+            writes_to,
+            own.map(|write| (write % keys, write / keys + 1, due(write))).collect(),
+        ))
+    });
+    let mut responses = vec![Vec::new(); keys];
+    for written in try_join_all(writers).await? {
+        written?.into_iter().for_each(|(key, _, at)| responses[key].push(at));
+    }
+    let seconds = began.elapsed().as_secs_f64();
+    let (busy, runs) = (cluster.usage(node)?.cpu - subscribed.cpu, runs().await? - runs_before);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    done.send_replace(true);
+
+    let (mut delays, mut newest) = (Vec::new(), vec![0; subscriptions]);
+    for answers in try_join_all(readers).await? {
+        for (subscription, value, at) in answers? {
+            let covered = &responses[subscription % keys][newest[subscription]..value];
+            delays.extend(covered.iter().map(|response| at.saturating_duration_since(*response)));
+            newest[subscription] = value;
+        }
+    }
+    let expected = total * SUBSCRIPTIONS_PER_KEY;
+    ensure!(
+        delays.len() == expected && total > 0,
+        "{} of {expected} changes have arrived",
+        delays.len()
+    );
+    delays.sort_unstable();
+    let [p50, p99, max] =
+        [50, 99, 100].map(|percent| delays[(expected - 1) * percent / 100].as_secs_f64() * 1e3);
+    let kib = subscribed.resident_bytes.saturating_sub(idle.resident_bytes) as f64
+        / 1024.0
+        / subscriptions as f64;
+    println!(
+        "{subscriptions:13}  {per_stream:10}  {:8.0}  {:6.0}  {p50:6.1}  {p99:6.1}  {max:6.1}  {kib:8.1}  {:13.0} %",
+        total as f64 / seconds,
+        runs as f64 / seconds,
+        busy.as_secs_f64() / seconds * 100.0,
+    );
+    Ok(())
+}
+
+fn key(number: usize) -> String {
+    format!("key-{number:07}")
+}
+
+/// Opens a stream with these subscriptions, and takes its first event.
+async fn subscribe(
+    address: SocketAddr,
+    numbers: &[usize],
+    keys: usize,
+) -> Result<Events<TcpStream>> {
+    let query = |number: &usize| {
+        let (start, limit) = (key(number % keys), 2 + number / keys);
+        (
+            number.to_string(),
+            json!({"range": {"end": format!("{start}/"), "start": start, "limit": limit}}),
+        )
+    };
+    let body = Value::Object(numbers.iter().map(query).collect::<Map<_, _>>()).to_string();
+    let mut events =
+        Events::open(TcpStream::connect(address).await?, "/v1/live", "", &body).await?;
+    ensure!(events.status == 200, "a stream was refused: {}", events.problem().await?);
+    events.next().await?;
+    Ok(events)
+}
+
+/// Returns the subscription, the value and the time of each answer.
+async fn read(
+    mut events: Events<TcpStream>,
+    mut is_done: watch::Receiver<bool>,
+) -> Result<Vec<Seen>> {
+    let mut seen = Vec::new();
+    let mut done = std::pin::pin!(is_done.changed());
+    loop {
+        let event = tokio::select! {
+            event = events.next_or_comment() => event?.context("a stream has ended")?,
+            _ = &mut done => return Ok(seen),
+        };
+        ensure!(event.kind != "end", "a stream has ended: {}", event.data);
+        for (name, answer) in event.data.as_object().into_iter().flatten() {
+            let value = answer["answer"]["range"]["entries"][0]["value"].as_str();
+            let value = value.with_context(|| format!("no value in {answer}"))?;
+            seen.push((name.parse()?, value.parse()?, Instant::now()));
+        }
+    }
+}
+
+/// Sends each write at its time, or after the response to the one before. Returns the times of the responses.
+async fn write(address: SocketAddr, mut writes: Vec<Seen>) -> Result<Vec<Seen>> {
+    let mut connection = HttpConnection::<KvRoutes>::open(&address.to_string()).await?;
+    for (number, value, at) in &mut writes {
+        sleep_until(*at).await;
+        let body = json!({"key": key(*number), "value": value.to_string()});
+        connection.post("/v1/call/set", &body.to_string(), true)?;
+        connection.response().await?;
+        *at = Instant::now();
+    }
+    Ok(writes)
+}
