@@ -46,7 +46,7 @@ impl<'a> ReadContext<'a> {
     /// Returns the name of the client that sent the command or query. The client has proven with its
     /// key that it has this name. `quorate identity client` makes such keys.
     ///
-    /// `None` for a client without a key. Also `None` for a new session in
+    /// `None` for a user, and for a client without a key. Also `None` for a new session in
     /// `session_created`: there, its capability `quorate.client` has the name.
     ///
     /// ```

@@ -10,7 +10,10 @@ use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::module::{Module, Timer};
 use crate::store::{activation, collection, conversion};
+use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
+
+const AS_IN_ABI: &str = "the host encodes calls as the ABI says";
 
 /// An export of the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,23 +36,66 @@ pub enum Export {
     PayloadToJson,
     /// `_quorate_prepare`.
     Prepare,
+    /// `_quorate_user_command`.
+    UserCommand,
+    /// `_quorate_user_query`.
+    UserQuery,
 }
 
-/// Calls `export` of `M` with `input`, and returns the bytes of the outcome.
+/// Calls an export of a module: [`run`] or [`run_with_users`].
+pub(crate) type Run = fn(&dyn Host, Export, &[u8]) -> Vec<u8>;
+
+/// Calls `export` of `M` with `input`, and returns the bytes of the outcome. Refuses users.
 ///
 /// # Panics
 /// If the host violates the ABI (docs/module-abi.md).
-pub(crate) fn run<M: Module>(host: &dyn Host, export: Export, input: &[u8]) -> Vec<u8> {
+pub fn run<M: Module>(host: &dyn Host, export: Export, input: &[u8]) -> Vec<u8> {
     let outcome = match export {
         Export::PayloadFromJson => convert::<M>(input, Direction::FromJson).map(Returned::Response),
         Export::PayloadToJson => convert::<M>(input, Direction::ToJson).map(Returned::Response),
+        Export::UserCommand | Export::UserQuery => Err(Error::forbidden()),
         _ => {
-            let (header, call) =
-                wire::decode_input(input).expect("the host encodes calls as the ABI says");
+            let (header, call) = wire::decode_input(input).expect(AS_IN_ABI);
             operation::<M>(host, export, header, call)
         }
     };
     wire::encode_outcome(outcome)
+}
+
+/// As [`run`], but passes the calls of users to `M`. Only modules with users contain this code.
+///
+/// # Panics
+/// As [`run`].
+pub fn run_with_users<M: UserModule>(host: &dyn Host, export: Export, input: &[u8]) -> Vec<u8> {
+    if !matches!(export, Export::UserCommand | Export::UserQuery) {
+        return run::<M>(host, export, input);
+    }
+    let (header, call) = wire::decode_input(input).expect(AS_IN_ABI);
+    let outcome = user_operation::<M>(host, export, header, call);
+    wire::encode_outcome(outcome.map(Returned::Response))
+}
+
+fn user_operation<M: UserModule>(
+    host: &dyn Host,
+    export: Export,
+    header: Header,
+    call: Call<'_>,
+) -> Result<Vec<u8>> {
+    match (export, call) {
+        (Export::UserCommand, Call::Command { payload }) => {
+            let (user, payload) = wire::split_user(payload).expect(AS_IN_ABI);
+            let command = decode::<M, M::Command>("command", payload)?;
+            let response = M::user_command(&mut Context::new(host, header), &user, command);
+            encode::<M, M::Response>(&response.map_err(for_client::<M>)?)
+        }
+        (Export::UserQuery, Call::Query { payload }) => {
+            let (user, payload) = wire::split_user(payload).expect(AS_IN_ABI);
+            let query = decode::<M, M::Query>("query", payload)?;
+            let answer = M::user_query(&ReadContext::new(host, header), &user, query);
+            encode::<M, M::Answer>(&answer.map_err(for_client::<M>)?)
+        }
+        (export, call) => panic!("the host called {export:?} with {call:?}"),
+    }
 }
 
 fn operation<M: Module>(

@@ -53,6 +53,8 @@ impl Error {
     pub const NOT_ASSIGNED: u32 = 0xffff_000a;
     /// The capability of a new [`Job`](crate::Job) has no value, or more than 256 bytes.
     pub const INVALID_CAPABILITY: u32 = 0xffff_000b;
+    /// The sender may not do this. The HTTP API answers with status 403.
+    pub const FORBIDDEN: u32 = 0xffff_000c;
 
     /// Creates an error. The client receives `message` as UTF-8.
     ///
@@ -61,6 +63,11 @@ impl Error {
     pub fn new(code: u32, message: impl Into<String>) -> Self {
         assert!(code < Self::RESERVED, "error code {code:#x} is reserved");
         Self::reserved(code, message)
+    }
+
+    /// Creates the error for a user who may not do this. Its code is [`Error::FORBIDDEN`].
+    pub fn forbidden() -> Self {
+        Self::reserved(Self::FORBIDDEN, "this user may not do this")
     }
 
     pub(crate) fn reserved(code: u32, message: impl Into<String>) -> Self {

@@ -4,7 +4,8 @@
 ///
 /// `export_module!(Kv)` uses the name and the version of the crate.
 /// `export_module!(Kv, name: "kv")` sets the name. It has 1 to 64 characters of `a-z`, `0-9` and
-/// `-`.
+/// `-`. With `users` as the last argument, the macro also exports the module's
+/// [`UserModule`](crate::UserModule).
 ///
 /// Call this macro once for each module type. When the crate is compiled for `wasm32`, only one
 /// module may be exported. For other targets, the macro makes the type available to the simulator
@@ -14,7 +15,19 @@ macro_rules! export_module {
     ($module:ty) => {
         $crate::export_module!($module, name: env!("CARGO_PKG_NAME"));
     };
+    ($module:ty, users) => {
+        $crate::export_module!($module, name: env!("CARGO_PKG_NAME"), users);
+    };
     ($module:ty, name: $name:expr) => {
+        $crate::export_module!(@module $module, $name, run);
+    };
+    ($module:ty, name: $name:expr, users) => {
+        $crate::export_module!(
+            @module $module, $name, run_with_users,
+            _quorate_user_command: UserCommand, _quorate_user_query: UserQuery
+        );
+    };
+    (@module $module:ty, $name:expr, $run:ident $(, $for_users:ident: $export:ident)*) => {
         const _: () = {
             const MANIFEST: $crate::__private::Manifest =
                 $crate::__private::Manifest::of::<$module>($name, env!("CARGO_PKG_VERSION"));
@@ -23,6 +36,11 @@ macro_rules! export_module {
             #[cfg(not(target_arch = "wasm32"))]
             impl $crate::native::ExportedModule for $module {
                 const MANIFEST: &'static [u8] = &JSON;
+                const __RUN: fn(
+                    &dyn $crate::native::Host,
+                    $crate::native::Export,
+                    &[u8],
+                ) -> ::std::vec::Vec<u8> = $crate::__private::$run::<Self>;
             }
 
             #[cfg(target_arch = "wasm32")]
@@ -47,16 +65,20 @@ macro_rules! export_module {
             $crate::export_module!(@call $module, quorate_migrate_down, MigrateDown);
             $crate::export_module!(@call $module, quorate_check_data, CheckData);
             $crate::export_module!(@call $module, _quorate_prepare, Prepare);
+            $($crate::export_module!(@call $module, $for_users, $export, $run);)*
             $crate::__json_view!($module);
         };
     };
     (@call $module:ty, $name:ident, $export:ident) => {
+        $crate::export_module!(@call $module, $name, $export, run);
+    };
+    (@call $module:ty, $name:ident, $export:ident, $run:ident) => {
         #[cfg(target_arch = "wasm32")]
         #[unsafe(no_mangle)]
         unsafe extern "C" fn $name(pointer: *mut u8, length: usize) -> u64 {
             use $crate::__private::{Export, wasm};
             // SAFETY: the host passes what `quorate_alloc` returned for this length, once.
-            unsafe { wasm::call::<$module>(Export::$export, pointer, length) }
+            unsafe { wasm::call($crate::__private::$run::<$module>, Export::$export, pointer, length) }
         }
     };
 }
@@ -89,9 +111,8 @@ pub mod wasm {
     use std::ptr::NonNull;
     use std::sync::{Mutex, Once};
 
-    use crate::entry::{self, Export};
+    use crate::entry::{Export, Run};
     use crate::host::{Entry, Host, KeyRange, Level, Order, Parts, VALUE_BYTES_MAX};
-    use crate::module::Module;
     use crate::session::SessionId;
 
     /// Allocates memory for an input, which the host then writes. Returns null if there is not enough.
@@ -112,14 +133,14 @@ pub mod wasm {
     ///
     /// # Safety
     /// `pointer` must be a result of [`alloc`] for `length`, not null, and must not be used again.
-    pub unsafe fn call<M: Module>(export: Export, pointer: *mut u8, length: usize) -> u64 {
+    pub unsafe fn call(run: Run, export: Export, pointer: *mut u8, length: usize) -> u64 {
         static HOOK: Once = Once::new();
         static OUTCOME: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
         HOOK.call_once(|| std::panic::set_hook(Box::new(abort)));
         // SAFETY: the caller guarantees that `alloc` allocated `length` bytes at `pointer`.
         let input = unsafe { Box::from_raw(std::ptr::slice_from_raw_parts_mut(pointer, length)) };
-        let outcome = entry::run::<M>(&Imports, export, &input);
+        let outcome = run(&Imports, export, &input);
         let mut kept = OUTCOME.lock().expect("a panic ends the instance");
         *kept = outcome;
         ((kept.as_ptr() as u64) << 32) | kept.len() as u64

@@ -42,9 +42,11 @@ pub struct Function {
     pub aliases: &'static [&'static str],
     /// The JSON of a call.
     pub form: Form,
+    /// True if users may call the function.
+    pub is_open: bool,
     /// The doc comment.
     pub description: &'static str,
-    /// The parameters after the context.
+    /// The parameters that a call has.
     pub parameters: &'static [Field],
     /// `T` of `Result<T>`.
     pub result: ValueType,

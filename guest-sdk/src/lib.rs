@@ -11,6 +11,7 @@
 //! - [`Jobs`] gives work to clients, and repeats it after a failure.
 //! - [`SessionMap`] has entries that end with their session, such as locks. [`Sessions`] knows all
 //!   clients.
+//! - A [`Sender`] tells a function that is open to users who has called it.
 //!
 //! Nodes must compute the same results, so a module must be deterministic:
 //!
@@ -76,6 +77,7 @@ mod schema;
 mod session;
 mod store;
 mod types;
+mod user;
 mod wire;
 
 #[cfg(feature = "chrono")]
@@ -103,6 +105,7 @@ pub use store::{
 };
 #[cfg(feature = "bytes")]
 pub use types::bytes::Bytes;
+pub use user::{Sender, User, UserModule};
 #[cfg(feature = "uuid")]
 pub use uuid::Uuid;
 
@@ -136,6 +139,9 @@ pub use uuid::Uuid;
 /// | `alias = "create"` | also `{"create":{"owner":"ann"}}` |
 /// | `transparent` | `{"open-account":"ann"}`, for a single parameter |
 /// | `unnamed` | `"ann"`, or `null` without a parameter, for the only command or query |
+///
+/// Users, the people who sign in on a web page, can call only functions with the option `users`. Such a function
+/// takes a [`Sender`] after the context.
 ///
 /// For `impl Bank`, the macro also writes the trait `BankCalls`, with which a [`Caller`] calls these functions.
 /// [`ModuleError`] has an example.
@@ -176,6 +182,8 @@ pub use quorate_guest_macros::ModuleError;
 
 /// Everything that most modules need: `use quorate_guest::prelude::*`.
 pub mod prelude {
+    // `User` and `Sender` are not here: many modules import types of their own with these names by a `*`.
+
     // `#[derive(JsonSchema)]` needs the name `schemars`.
     pub use schemars::{self, JsonSchema};
     pub use serde::{Deserialize, Serialize};
@@ -209,7 +217,7 @@ struct Manual;
 /// Items that the macros of this crate use.
 #[doc(hidden)]
 pub mod __private {
-    pub use crate::entry::Export;
+    pub use crate::entry::{Export, run, run_with_users};
     #[cfg(target_arch = "wasm32")]
     pub use crate::export::wasm;
     pub use crate::functions::{

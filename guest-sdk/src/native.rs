@@ -18,6 +18,8 @@ pub use crate::host::{Entry, Host, KeyRange, Parts};
 pub trait ExportedModule: Module {
     /// The manifest's JSON (docs/module-abi.md, "Manifest").
     const MANIFEST: &'static [u8];
+    /// Calls an export.
+    const __RUN: entry::Run = entry::run::<Self>;
 }
 
 /// Reason why a call ended without an outcome.
@@ -51,6 +53,27 @@ pub fn call<M: Module>(
     export: Export,
     input: &[u8],
 ) -> Result<Vec<u8>, CallAborted> {
+    call_through::<M>(entry::run::<M>, host, export, input)
+}
+
+/// As [`call`], but also with the exports for users, if `M` has them.
+///
+/// # Errors
+/// As [`call`].
+pub fn call_exported<M: ExportedModule>(
+    host: &dyn Host,
+    export: Export,
+    input: &[u8],
+) -> Result<Vec<u8>, CallAborted> {
+    call_through::<M>(M::__RUN, host, export, input)
+}
+
+fn call_through<M: Module>(
+    run: entry::Run,
+    host: &dyn Host,
+    export: Export,
+    input: &[u8],
+) -> Result<Vec<u8>, CallAborted> {
     static HOOK: Once = Once::new();
 
     HOOK.call_once(|| {
@@ -62,11 +85,12 @@ pub fn call<M: Module>(
         }));
     });
     // A migration may write collections that only the other version has.
-    let is_checked = M::__DEFINITION.is_some() && matches!(export, Export::Apply | Export::Init);
+    let is_checked = M::__DEFINITION.is_some()
+        && matches!(export, Export::Apply | Export::Init | Export::UserCommand);
     let checked = ListedWrites::<M>(host, PhantomData);
     let host = if is_checked { &checked } else { host };
     let outer_call = PANIC.replace(Some(PanicReport::default()));
-    let result = panic::catch_unwind(AssertUnwindSafe(|| entry::run::<M>(host, export, input)));
+    let result = panic::catch_unwind(AssertUnwindSafe(|| run(host, export, input)));
     let report = PANIC.replace(outer_call);
     result.map_err(|payload| match payload.downcast::<HostAbort>() {
         Ok(abort) => CallAborted::ByHost(abort.0),

@@ -3,6 +3,7 @@
 use crate::error::Error;
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::session::{Capabilities, SessionEnd, SessionId, Timestamp};
+use crate::user::User;
 
 /// Fields at the start of every input.
 #[derive(Debug, Clone)]
@@ -163,6 +164,13 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         _ => Call::Unknown,
     };
     Some((header, call))
+}
+
+/// Splits the payload of a user's command or query into the user and the real payload.
+pub(crate) fn split_user(payload: &[u8]) -> Option<(User, &[u8])> {
+    let mut reader = Reader(payload);
+    let user = User::from_json(str::from_utf8(reader.bytes()?).ok()?).ok()?;
+    Some((user, reader.rest()))
 }
 
 /// Result of a successful call.

@@ -68,6 +68,8 @@ pub struct Builder {
     checks: Checks,
     #[cfg(feature = "wasm")]
     second_run: SecondRun,
+    #[cfg(feature = "wasm")]
+    engine: Option<Arc<quorate_engine::Engine>>,
 }
 
 /// The module and engine for the second run of each operation.
@@ -104,6 +106,8 @@ impl Default for Builder {
             checks: Checks::default(),
             #[cfg(feature = "wasm")]
             second_run: SecondRun::Same,
+            #[cfg(feature = "wasm")]
+            engine: None,
         }
     }
 }
@@ -142,6 +146,14 @@ impl Builder {
     #[must_use]
     pub fn checks(mut self, checks: Checks) -> Self {
         self.checks = checks;
+        self
+    }
+
+    /// Runs modules in this engine, instead of the one that all simulations of the process share.
+    #[cfg(feature = "wasm")]
+    #[must_use]
+    pub fn engine(mut self, engine: Arc<quorate_engine::Engine>) -> Self {
+        self.engine = Some(engine);
         self
     }
 
@@ -211,7 +223,7 @@ impl Builder {
     /// valid snapshot.
     #[cfg(feature = "wasm")]
     pub fn from_snapshot<M>(self, path: impl AsRef<Path>) -> Result<Sim<M>, StartError> {
-        let library = Arc::new(Library::with_engine(crate::wasm::shared_engine()?));
+        let library = Arc::new(Library::with_engine(self.chosen_engine()?));
         let mut machine = self.machine(Arc::clone(&library), library, Compare::Effects);
         machine.restore(read_snapshot(path.as_ref())?)?;
         machine.load_active()?;
@@ -244,17 +256,22 @@ impl Builder {
     }
 
     #[cfg(feature = "wasm")]
+    fn chosen_engine(&self) -> Result<Arc<quorate_engine::Engine>, StartError> {
+        Ok(self.engine.clone().map_or_else(crate::wasm::shared_engine, Ok)?)
+    }
+
+    #[cfg(feature = "wasm")]
     fn libraries(&self, code: &[u8]) -> Result<(Arc<Library>, Arc<Library>, Compare), StartError> {
         let library = |engine: &Arc<quorate_engine::Engine>| {
             Arc::new(Library::with_engine(Arc::clone(engine)))
         };
         Ok(match &self.second_run {
             SecondRun::Same => {
-                let library = library(&crate::wasm::shared_engine()?);
+                let library = library(&self.chosen_engine()?);
                 (Arc::clone(&library), library, Compare::Effects)
             }
             SecondRun::OtherBuild(other) => {
-                let engine = crate::wasm::shared_engine()?;
+                let engine = self.chosen_engine()?;
                 let second_library = library(&engine);
                 second_library.replace(quorate_core::stored_modules::hash_of(code), other);
                 (library(&engine), second_library, Compare::Effects)

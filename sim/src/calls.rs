@@ -1,6 +1,6 @@
 //! The functions of a module as methods of the simulator.
 
-use quorate_guest::{Caller, Module, SessionId, TypedCall};
+use quorate_guest::{Caller, Module, SessionId, TypedCall, User};
 
 use crate::divergence;
 use crate::failure::Failure;
@@ -13,6 +13,13 @@ pub struct SessionCaller<'a, M> {
     session: SessionId,
 }
 
+/// Calls the functions of a module as a user; see [`Sim::as_user`].
+#[derive(Debug)]
+pub struct UserCaller<'a, M> {
+    sim: &'a mut Sim<M>,
+    user: User,
+}
+
 impl<M> Sim<M> {
     /// Returns a caller that uses a session: `sim.by(ann).hold("A1")`. Without it, `sim.hold("A1")` has no
     /// session, like a call over HTTP.
@@ -20,6 +27,11 @@ impl<M> Sim<M> {
     /// `#[module] impl Seats` writes these methods into the trait `SeatsCalls`.
     pub fn by(&mut self, session: SessionId) -> SessionCaller<'_, M> {
         SessionCaller { sim: self, session }
+    }
+
+    /// Returns a caller that is a user: `sim.as_user("ann").balance("ann")`. A [`User`] can also have claims.
+    pub fn as_user(&mut self, user: impl Into<User>) -> UserCaller<'_, M> {
+        UserCaller { sim: self, user: user.into() }
     }
 }
 
@@ -46,6 +58,19 @@ impl<M: Module> Caller<M> for SessionCaller<'_, M> {
 
     fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
         send(&call, |payload| expect_sound(self.sim.machine().query(Some(self.session), payload)))
+    }
+}
+
+impl<M: Module> Caller<M> for UserCaller<'_, M> {
+    type Response<T: Send + 'static> = Result<T, Failure>;
+    type Answer<T: Send + 'static> = Result<T, Failure>;
+
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
+        send(&call, |payload| expect_sound(self.sim.machine().command_as(&self.user, payload)))
+    }
+
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
+        send(&call, |payload| expect_sound(self.sim.machine().query_as(&self.user, payload)))
     }
 }
 

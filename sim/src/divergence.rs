@@ -126,6 +126,8 @@ pub(crate) fn name(call: &RecordedCall) -> &'static str {
         (Export::Apply, _) => "apply",
         (Export::Init, _) => "init",
         (Export::Query, _) => "the query",
+        (Export::UserCommand, _) => "the command of a user",
+        (Export::UserQuery, _) => "the query of a user",
         (Export::Migrate, _) => "the migration",
         (Export::MigrateDown, _) => "the migration down",
         (Export::Prepare, _) => "the preparation of the data",

@@ -61,8 +61,7 @@ impl fmt::Debug for ModuleError {
 /// For comparisons: `assert_eq!(sim.hold("A1"), Err(SeatError::Taken.into()))`.
 impl<E: NamedError> From<E> for Failure {
     fn from(error: E) -> Self {
-        let error = Error::from_named(error);
-        Self::Error(ModuleError { code: error.code(), payload: error.into_payload().into_bytes() })
+        Self::of_error(Error::from_named(error))
     }
 }
 
@@ -77,6 +76,16 @@ pub struct Trapped {
 }
 
 impl Failure {
+    /// Returns the failure for a user who may not do something, for comparisons.
+    pub fn forbidden() -> Self {
+        Self::of_error(Error::forbidden())
+    }
+
+    /// Returns true if the HTTP API would answer with status 403.
+    pub fn is_forbidden(&self) -> bool {
+        self.code() == Some(Error::FORBIDDEN)
+    }
+
     /// Returns the error code, if the module returned an error.
     pub fn code(&self) -> Option<u32> {
         match self {
@@ -99,6 +108,10 @@ impl Failure {
             Self::Trap(trapped) => Some(trapped.trap),
             _ => None,
         }
+    }
+
+    fn of_error(error: Error) -> Self {
+        Self::Error(ModuleError { code: error.code(), payload: error.into_payload().into_bytes() })
     }
 
     pub(crate) fn of_trap(trap: Trap, detail: Option<&str>) -> Self {

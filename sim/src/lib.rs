@@ -71,7 +71,7 @@ mod sim;
 mod wasm;
 
 pub use builder::Builder;
-pub use calls::SessionCaller;
+pub use calls::{SessionCaller, UserCaller};
 #[doc(hidden)]
 pub use compat::*;
 pub use divergence::Divergence;
@@ -83,3 +83,4 @@ pub use quorate_core::limits::Limits;
 pub use quorate_core::module::{Manifest, Trap};
 pub use quorate_core::records::NotActivated;
 pub use quorate_core::result::Refusal;
+pub use quorate_guest::User;

@@ -59,7 +59,7 @@ impl Library {
     /// Adds the native module `M` under `hash`.
     pub(crate) fn insert<M: ExportedModule>(&self, hash: ModuleHash) -> Result<(), String> {
         let manifest = manifest_of::<M>()?;
-        let module = NativeModule { manifest, call: quorate_guest::native::call::<M> };
+        let module = NativeModule { manifest, call: quorate_guest::native::call_exported::<M> };
         lock(&self.native).insert(hash, module);
         Ok(())
     }

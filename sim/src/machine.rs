@@ -32,6 +32,7 @@ mod clients;
 mod modules;
 pub(crate) mod snapshots;
 mod time;
+mod users;
 
 use clients::Client;
 pub use clients::{End, Request};
@@ -223,15 +224,22 @@ impl SimMachine {
     /// # Errors
     /// The error or trap of the module, as the inner error.
     pub fn query(&mut self, session: Option<SessionId>, payload: &[u8]) -> SimResult<Vec<u8>> {
-        let state = Arc::clone(&self.state);
         let session = session.map(clients::protocol_id);
+        self.run_query(Export::Query, |target| target.input(session, payload))
+    }
+
+    fn run_query(
+        &mut self,
+        export: Export,
+        input: impl FnOnce(&QueryTarget) -> Vec<u8>,
+    ) -> SimResult<Vec<u8>> {
+        let state = Arc::clone(&self.state);
         let Some(target) = QueryTarget::of(&*state, self.index, self.now_us)? else {
             return Ok(Err(Failure::Refused(quorate_core::result::Refusal::NotReady)));
         };
         let fuel = target.limits.module.fuel_per_command;
         let fuel = fuel.saturating_mul(QUERY_FUEL_FACTOR);
-        let input = target.input(session, payload);
-        self.call_outside_log("a query", Export::Query, &input, fuel, Access::Reads)
+        self.call_outside_log("a query", export, &input(&target), fuel, Access::Reads)
     }
 
     /// Converts JSON to a payload, with the module's export for that.
@@ -505,6 +513,9 @@ fn describe(operation: &Operation, index: u64) -> String {
             format!("command {} of session {session}", divergence::text(payload))
         }
         Operation::KeyedCommand { payload, .. } => format!("command {}", divergence::text(payload)),
+        Operation::UserCommand { user, payload, .. } => {
+            format!("command {} of the user {user}", divergence::text(payload))
+        }
         Operation::Acknowledge { session, up_to, .. } => {
             format!("the acknowledgement of request {up_to} by session {session}")
         }

@@ -114,6 +114,8 @@ fn guest_export(export: Export) -> guest::Export {
         Export::PayloadFromJson => guest::Export::PayloadFromJson,
         Export::PayloadToJson => guest::Export::PayloadToJson,
         Export::Prepare => guest::Export::Prepare,
+        Export::UserCommand => guest::Export::UserCommand,
+        Export::UserQuery => guest::Export::UserQuery,
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_core::module::Trap;
-use quorate_guest::SessionId;
+use quorate_guest::{SessionId, User};
 use serde_json::Value;
 
 use crate::failure::{Failure, Problem, StartError, slug_of};
@@ -15,7 +15,7 @@ use crate::machine::{self, PayloadKind, SimMachine};
 
 mod step;
 
-use step::{Expectation, HexBytes, Payload, ShownPayload, Step};
+use step::{Expectation, HexBytes, Payload, ScriptUser, ShownPayload, Step};
 
 /// Error of a script: a step is invalid, or has an unexpected result.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -161,6 +161,12 @@ struct ScriptSession {
     last_shown_request: u64,
 }
 
+/// The sender of a command or query.
+enum Sender {
+    Client(Option<SessionId>),
+    User(User),
+}
+
 /// The expected result of a step.
 enum Expected {
     Success,
@@ -188,8 +194,11 @@ impl Runner<'_> {
             Step::Command(step) => {
                 let expected = Expected::of(step.fails, step.expect)?;
                 let payload = self.payload(PayloadKind::Command, &step.payload)?;
-                let session = self.session(&step.by)?;
-                let result = self.machine.command(session, &payload)?;
+                let result = match self.sender(step.by, step.user)? {
+                    Sender::Client(Some(session)) => self.machine.command(session, &payload)?,
+                    Sender::Client(None) => self.machine.command_without_session(&payload)?,
+                    Sender::User(user) => self.machine.command_as(&user, &payload)?,
+                };
                 // Check the fuel first, because converting the response to JSON uses fuel too.
                 self.check_fuel(step.fuel_at_most)?;
                 self.check(Some(PayloadKind::Response), result, &expected)?
@@ -203,8 +212,10 @@ impl Runner<'_> {
             Step::Query(step) => {
                 let expected = Expected::of(step.fails, step.expect)?;
                 let payload = self.payload(PayloadKind::Query, &step.payload)?;
-                let session = step.by.map(|by| self.session(&by)).transpose()?;
-                let result = self.machine.query(session, &payload)?;
+                let result = match self.sender(step.by, step.user)? {
+                    Sender::Client(session) => self.machine.query(session, &payload)?,
+                    Sender::User(user) => self.machine.query_as(&user, &payload)?,
+                };
                 self.check_fuel(step.fuel_at_most)?;
                 self.check(Some(PayloadKind::Answer), result, &expected)?
             }
@@ -376,6 +387,9 @@ impl Runner<'_> {
             (Expected::Exactly(Expectation::Refused(slug)), Failure::NoSession) => {
                 slug == "no-session"
             }
+            (Expected::Exactly(Expectation::Refused(slug)), Failure::Error(_)) => {
+                slug == "forbidden" && failure.is_forbidden()
+            }
             _ => false,
         };
         if is_expected {
@@ -433,6 +447,14 @@ impl Runner<'_> {
             self.shown(PayloadKind::Request, &payload)?;
         }
         Ok(())
+    }
+
+    fn sender(&self, by: Option<String>, user: Option<ScriptUser>) -> StepResult<Sender> {
+        match (by, user) {
+            (Some(_), Some(_)) => Err(StepError::new("a user has no session, so remove `by`")),
+            (None, Some(user)) => Ok(Sender::User(user.into())),
+            (by, None) => Ok(Sender::Client(by.map(|by| self.session(&by)).transpose()?)),
+        }
     }
 
     fn session(&self, name: &str) -> StepResult<SessionId> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_core::limits::Limits;
 use quorate_guest::native::ExportedModule;
-use quorate_guest::{Codec, Level, Module, SessionId, Timestamp};
+use quorate_guest::{Codec, Level, Module, SessionId, Timestamp, User};
 
 use crate::builder::{self, Builder};
 use crate::divergence;
@@ -435,6 +435,36 @@ impl<M: Module> Sim<M> {
     pub fn query(&mut self, query: impl Borrow<M::Query>) -> Result<M::Answer, Failure> {
         let query = self.encoded::<M::Query>("query", query.borrow());
         let answer = self.query_bytes(&query)?;
+        Ok(self.decoded::<M::Answer>("answer", &answer))
+    }
+
+    /// Sends a command of a user, and returns the response. With `#[module]`, use [`Sim::as_user`].
+    ///
+    /// # Errors
+    /// As [`Sim::call`], or [`Failure::forbidden`].
+    #[track_caller]
+    pub fn call_as(
+        &mut self,
+        user: impl Into<User>,
+        command: impl Borrow<M::Command>,
+    ) -> Result<M::Response, Failure> {
+        let command = self.encoded::<M::Command>("command", command.borrow());
+        let response = expect_sound(self.machine.command_as(&user.into(), &command))?;
+        Ok(self.decoded::<M::Response>("response", &response))
+    }
+
+    /// Runs a query of a user, and returns the answer. With `#[module]`, use [`Sim::as_user`].
+    ///
+    /// # Errors
+    /// As [`Sim::query`], or [`Failure::forbidden`].
+    #[track_caller]
+    pub fn query_as(
+        &mut self,
+        user: impl Into<User>,
+        query: impl Borrow<M::Query>,
+    ) -> Result<M::Answer, Failure> {
+        let query = self.encoded::<M::Query>("query", query.borrow());
+        let answer = expect_sound(self.machine.query_as(&user.into(), &query))?;
         Ok(self.decoded::<M::Answer>("answer", &answer))
     }
 

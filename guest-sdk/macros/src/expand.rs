@@ -16,11 +16,11 @@ pub(crate) fn module(module: &Module) -> TokenStream {
         Some(ty) => quote_spanned!(ty.span()=> <#ty as ::quorate_guest::NamedError>::VARIANTS),
         None => quote!(&[]),
     };
-    let name = module.name.iter();
     let commands = module.commands.iter().map(describe);
     let queries = module.queries.iter().map(describe);
-    let (run_command, run_query) = (dispatch(&module.commands), dispatch(&module.queries));
-    let (hooks, calls) = (hooks(module), calls(module));
+    let run_command = dispatch(&module.commands, Entrance::Clients);
+    let run_query = dispatch(&module.queries, Entrance::Clients);
+    let (hooks, exports, calls) = (hooks(module), exports(module), calls(module));
     quote! {
         #[automatically_derived]
         impl ::quorate_guest::Module for #ty {
@@ -56,15 +56,60 @@ pub(crate) fn module(module: &Module) -> TokenStream {
             #hooks
         }
 
-        ::quorate_guest::export_module!(#ty #(, name: #name)*);
+        #exports
 
         #calls
     }
 }
 
+/// Returns the exports. Users get one for commands and one for queries, each only if such a function is open.
+fn exports(module: &Module) -> TokenStream {
+    let Module { ty, commands, queries, .. } = module;
+    let name = module.name.as_ref();
+    let name = name.map_or_else(|| quote!(::core::env!("CARGO_PKG_NAME")), |name| quote!(#name));
+    let (mut methods, mut exports) = (Vec::new(), Vec::new());
+    if commands.iter().any(|it| it.is_open) {
+        let run = dispatch(commands, Entrance::Users);
+        exports.push(quote!(_quorate_user_command: UserCommand));
+        methods.push(quote! {
+            fn user_command(
+                __cx: &mut ::quorate_guest::Context<Self>,
+                __user: &::quorate_guest::User,
+                __call: Self::Command,
+            ) -> ::quorate_guest::Result<Self::Response> {
+                #run
+            }
+        });
+    }
+    if queries.iter().any(|it| it.is_open) {
+        let run = dispatch(queries, Entrance::Users);
+        exports.push(quote!(_quorate_user_query: UserQuery));
+        methods.push(quote! {
+            fn user_query(
+                __cx: &::quorate_guest::ReadContext,
+                __user: &::quorate_guest::User,
+                __call: Self::Query,
+            ) -> ::quorate_guest::Result<Self::Answer> {
+                #run
+            }
+        });
+    }
+    if exports.is_empty() {
+        return quote!(::quorate_guest::export_module!(#ty, name: #name););
+    }
+    quote! {
+        #[automatically_derived]
+        impl ::quorate_guest::UserModule for #ty {
+            #(#methods)*
+        }
+
+        ::quorate_guest::export_module!(@module #ty, #name, run_with_users #(, #exports)*);
+    }
+}
+
 /// Returns the entry for the table of commands or queries.
 fn describe(function: &Function) -> TokenStream {
-    let Function { name, aliases, form, description, parameters, result, .. } = function;
+    let Function { name, aliases, form, is_open, description, parameters, result, .. } = function;
     let form = match form {
         Form::Fields => quote!(Fields),
         Form::Transparent => quote!(Transparent),
@@ -76,18 +121,40 @@ fn describe(function: &Function) -> TokenStream {
         name: #name,
         aliases: &[#(#aliases),*],
         form: ::quorate_guest::__private::Form::#form,
+        is_open: #is_open,
         description: #description,
         parameters: &[#(#parameters),*],
         result: #result,
     })
 }
 
-/// Returns the body of `Module::command` or `Module::query`.
-fn dispatch(functions: &[Function]) -> TokenStream {
+/// The trait through which a call enters the module.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Entrance {
+    /// `Module`, which reaches all functions.
+    Clients,
+    /// `UserModule`, which reaches only the open ones.
+    Users,
+}
+
+/// Returns the body of the method that runs commands or queries.
+fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
     let cx = local("__cx", Span::call_site());
-    let arms = functions.iter().enumerate().map(|(index, function)| {
-        let Function { ident, parameters, result, .. } = function;
-        let arguments = parameters.iter().map(|_| quote!(__values.take()));
+    let (sender, otherwise) = match entrance {
+        Entrance::Clients => {
+            (quote!(::quorate_guest::Sender::Client), quote!(::core::unreachable!()))
+        }
+        Entrance::Users => (
+            quote!(::quorate_guest::Sender::User(__user)),
+            quote!(::core::result::Result::Err(::quorate_guest::Error::forbidden())),
+        ),
+    };
+    let functions = functions.iter().enumerate();
+    let reachable = functions.filter(|(_, it)| it.is_open || entrance == Entrance::Clients);
+    let arms = reachable.map(|(index, function)| {
+        let Function { ident, is_open, parameters, result, .. } = function;
+        let values = parameters.iter().map(|_| quote!(__values.take()));
+        let arguments = is_open.then(|| sender.clone()).into_iter().chain(values);
         let call = quote_spanned!(result.span()=> Self::#ident(#cx #(, #arguments)*)?);
         quote!(#index => __function.reply(&#call),)
     });
@@ -95,7 +162,7 @@ fn dispatch(functions: &[Function]) -> TokenStream {
         let (__index, __function, mut __values) = __call.into_parts();
         match __index {
             #(#arms)*
-            _ => ::core::unreachable!(),
+            _ => #otherwise,
         }
     }
 }

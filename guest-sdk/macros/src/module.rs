@@ -48,6 +48,8 @@ pub(crate) struct Function {
     pub(crate) name: String,
     pub(crate) aliases: Vec<String>,
     pub(crate) form: Form,
+    /// True if users may call the function. It then takes a `Sender` before its `parameters`.
+    pub(crate) is_open: bool,
     pub(crate) description: String,
     pub(crate) parameters: Vec<Field>,
     pub(crate) result: Type,
@@ -111,6 +113,10 @@ impl Module {
                 let list;
                 syn::parenthesized!(list in option.input);
                 self.collections.extend(list.parse_terminated(Path::parse, Token![,])?);
+            }
+            "users" => {
+                let text = "open each function on its own: `#[command(users)]`, `#[query(users)]`";
+                return Err(option.error(text));
             }
             _ => {
                 let text = "expected `name`, `state_version`, `collections`, `error` or `request`";
@@ -178,13 +184,24 @@ impl Function {
             ident,
             aliases: Vec::new(),
             form: Form::Fields,
+            is_open: false,
             description: field::description(&item.attrs),
-            parameters: parameters.iter().copied().map(parameter).collect::<Result<_>>()?,
+            parameters: Vec::new(),
             result: result(&item.sig)?,
         };
         if !matches!(attribute.meta, Meta::Path(_)) {
             attribute.parse_nested_meta(|option| function.set(&option))?;
         }
+        let parameters = match parameters {
+            _ if !function.is_open => parameters,
+            [sender, rest @ ..] if is_named(&sender.ty, "Sender") => rest,
+            _ => {
+                let text = "every user can call this function, so it must check who does: \
+                            add `sender: quorate_guest::Sender` after the context";
+                return Err(Error::new_spanned(&function.ident, text));
+            }
+        };
+        function.parameters = parameters.iter().copied().map(parameter).collect::<Result<_>>()?;
         let mistake = match (function.form, parameters.len()) {
             (Form::Transparent, 0 | 2..) => "`transparent` needs one parameter after the context",
             (Form::Unnamed, 2..) => "`unnamed` allows only one parameter after the context",
@@ -199,7 +216,11 @@ impl Function {
             "alias" => self.aliases.push(option.value()?.parse::<LitStr>()?.value()),
             "transparent" => self.form = Form::Transparent,
             "unnamed" => self.form = Form::Unnamed,
-            _ => return Err(option.error("expected `name`, `alias`, `transparent` or `unnamed`")),
+            "users" => self.is_open = true,
+            _ => {
+                let text = "expected `users`, `name`, `alias`, `transparent` or `unnamed`";
+                return Err(option.error(text));
+            }
         }
         Ok(())
     }

@@ -29,8 +29,11 @@ pub(crate) fn parts(
 /// Describes the calls as schemars describes an enum.
 fn calls(functions: &[Function], generator: &mut SchemaGenerator) -> Value {
     match functions {
-        [] | [Function { form: Form::Unnamed, parameters: [], .. }] => json!({ "type": "null" }),
-        [Function { form: Form::Unnamed, parameters: [only], .. }] => field(only, generator),
+        [] => json!({ "type": "null" }),
+        [function @ Function { form: Form::Unnamed, parameters, .. }] => {
+            let only = parameters.first().map(|only| field(only, generator));
+            with_access(only.unwrap_or_else(|| json!({ "type": "null" })), function)
+        }
         _ => json!({ "oneOf": functions.iter().map(|it| call(it, generator)).collect::<Value>() }),
     }
 }
@@ -55,7 +58,14 @@ fn call(function: &Function, generator: &mut SchemaGenerator) -> Value {
     if !function.aliases.is_empty() {
         call["x-aliases"] = function.aliases.into();
     }
-    described(call, function.description)
+    described(with_access(call, function), function.description)
+}
+
+fn with_access(mut call: Value, function: &Function) -> Value {
+    if function.is_open {
+        call["x-users"] = true.into();
+    }
+    call
 }
 
 /// Moves a list of calls to `$defs`, unless a type of the module has this name.

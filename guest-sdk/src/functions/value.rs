@@ -14,7 +14,8 @@ use serde_json::value::RawValue;
     message = "`{Self}` cannot be sent between a module and its clients",
     label = "needs `Serialize`, `Deserialize` and `JsonSchema`",
     note = "add `#[derive(Serialize, Deserialize, JsonSchema)]` to your type",
-    note = "dates, decimals and bytes need the features `chrono`, `decimal` and `bytes` of quorate-guest"
+    note = "dates, decimals and bytes need the features `chrono`, `decimal` and `bytes` of quorate-guest",
+    note = "a `quorate_guest::Sender` follows the context, in a function with the option `users`"
 )]
 pub trait Payload: Serialize + DeserializeOwned + JsonSchema + Send + 'static {}
 

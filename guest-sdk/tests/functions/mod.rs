@@ -1,6 +1,7 @@
 //! Modules that `#[module]` defines.
 
 mod types;
+mod users;
 
 use std::time::Duration;
 

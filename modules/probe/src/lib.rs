@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use quorate_guest::prelude::*;
+use quorate_guest::{User, UserModule};
 
 /// The probe.
 #[derive(Debug)]
@@ -209,7 +210,22 @@ impl Module for Probe {
     }
 }
 
-export_module!(Probe, name: "probe");
+/// Users may do everything, so that a simulation can check their commands like those of clients.
+impl UserModule for Probe {
+    fn user_command(
+        cx: &mut Context<Self>,
+        _: &User,
+        command: Self::Command,
+    ) -> Result<Self::Response> {
+        Self::command(cx, command)
+    }
+
+    fn user_query(cx: &ReadContext, _: &User, query: Self::Query) -> Result<Self::Answer> {
+        Self::query(cx, query)
+    }
+}
+
+export_module!(Probe, name: "probe", users);
 
 fn act(cx: &mut Context<Probe>, number: u64, action: Action) -> Result<u64> {
     match action {

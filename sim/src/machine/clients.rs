@@ -169,6 +169,15 @@ impl SimMachine {
     /// # Errors
     /// As [`SimMachine::command`].
     pub fn command_without_session(&mut self, payload: &[u8]) -> SimResult<Vec<u8>> {
+        let payload = payload.to_vec();
+        self.keyed_command(|header| Operation::KeyedCommand { header, payload })
+    }
+
+    /// Applies a command that has a new idempotency key.
+    pub(super) fn keyed_command(
+        &mut self,
+        command: impl FnOnce(KeyedCommandHeader) -> Operation,
+    ) -> SimResult<Vec<u8>> {
         let Some(active) = query::active_module(&*self.state)? else {
             return Ok(Err(Failure::Refused(Refusal::NotReady)));
         };
@@ -181,7 +190,7 @@ impl SimMachine {
             session: None,
             client: String::new(),
         };
-        self.respond(Operation::KeyedCommand { header, payload: payload.to_vec() })
+        self.respond(command(header))
     }
 
     fn respond(&mut self, command: Operation) -> SimResult<Vec<u8>> {

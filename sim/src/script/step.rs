@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use quorate_guest::User;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -13,7 +14,7 @@ use serde_json::value::RawValue;
 pub(super) enum Step {
     /// Creates a session.
     Session(Session),
-    /// Sends the next command of a session.
+    /// Sends a command.
     Command(Command),
     /// Repeats the last command of a session.
     Again(Again),
@@ -72,7 +73,8 @@ pub(super) struct Session {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct Command {
-    pub(super) by: String,
+    pub(super) by: Option<String>,
+    pub(super) user: Option<ScriptUser>,
     pub(super) payload: Payload,
     #[serde(default)]
     pub(super) fails: bool,
@@ -93,6 +95,7 @@ pub(super) struct Again {
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct Query {
     pub(super) by: Option<String>,
+    pub(super) user: Option<ScriptUser>,
     pub(super) payload: Payload,
     #[serde(default)]
     pub(super) fails: bool,
@@ -154,6 +157,28 @@ pub(super) struct Upgrade {
     pub(super) argument: HexBytes,
     #[serde(default)]
     pub(super) fails: bool,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(untagged, deny_unknown_fields, expecting = "a user is an id, or has `id` and `claims`")]
+pub(super) enum ScriptUser {
+    Id(String),
+    WithClaims {
+        id: String,
+        #[serde(default)]
+        claims: BTreeMap<String, Value>,
+    },
+}
+
+impl From<ScriptUser> for User {
+    fn from(user: ScriptUser) -> Self {
+        match user {
+            ScriptUser::Id(id) => Self::new(id),
+            ScriptUser::WithClaims { id, claims } => {
+                claims.into_iter().fold(Self::new(id), |user, (name, it)| user.with_claim(name, it))
+            }
+        }
+    }
 }
 
 /// A payload for the module.

@@ -134,3 +134,20 @@ fn script_is_read_as_editors_save_it_and_needs_a_step() {
     assert_eq!(run("counter", script).unwrap().0.steps, 1);
     assert!(run("counter", "# A comment.\n").unwrap_err().contains("the script has no steps"));
 }
+
+#[test]
+fn module_that_opens_nothing_refuses_users() {
+    let script = r#"
+{"command":{"payload":{"json":{"add":5}},"expect":{"json":5}}}
+{"command":{"user":"ann","payload":{"json":{"add":1}},"expect":{"refused":"forbidden"}}}
+{"query":{"user":{"id":"ann","claims":{"a":1}},"payload":{"json":null},"expect":{"refused":"forbidden"}}}
+{"query":{"payload":{"json":null},"expect":{"json":5}}}"#;
+    assert_eq!(run("counter", script).unwrap().0.steps, 4);
+    for (step, mistake) in [
+        (r#"{"query":{"by":"a","user":"ann","payload":{"json":null}}}"#, "a user has no session"),
+        (r#"{"query":{"user":{"name":"ann"},"payload":{"json":null}}}"#, "a user is an id"),
+    ] {
+        let error = run("counter", step).unwrap_err();
+        assert!(error.contains(mistake), "{error}");
+    }
+}

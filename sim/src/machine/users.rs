@@ -1,0 +1,48 @@
+//! Commands and queries of users, with the results that the HTTP API gives them.
+
+use quorate_core::entry::Operation;
+use quorate_core::module::{Export, Trap};
+use quorate_core::user::JSON_BYTES_MAX;
+use quorate_guest::User;
+
+use super::{SimMachine, SimResult};
+use crate::failure::{Failure, Problem};
+
+impl SimMachine {
+    /// Sends a command of a user, and returns the response.
+    ///
+    /// # Errors
+    /// As [`SimMachine::command`]. The inner error is [`Failure::forbidden`] if the command is closed to
+    /// users.
+    pub fn command_as(&mut self, user: &User, payload: &[u8]) -> SimResult<Vec<u8>> {
+        let (user, payload) = (json_of(user)?, payload.to_vec());
+        let result = self.keyed_command(|header| Operation::UserCommand { header, user, payload });
+        Ok(result?.map_err(for_user))
+    }
+
+    /// Runs a query of a user, and returns the answer.
+    ///
+    /// # Errors
+    /// As [`SimMachine::query`]. The inner error is [`Failure::forbidden`] if the query is closed to users.
+    pub fn query_as(&mut self, user: &User, payload: &[u8]) -> SimResult<Vec<u8>> {
+        let user = json_of(user)?;
+        let result = self.run_query(Export::UserQuery, |target| target.user_input(&user, payload));
+        Ok(result?.map_err(for_user))
+    }
+}
+
+fn json_of(user: &User) -> Result<String, Problem> {
+    let json = user.to_json();
+    if json.len() > JSON_BYTES_MAX {
+        return Err(Problem::Inconsistent(format!(
+            "the id and the claims of the user have {} bytes, and nodes allow {JSON_BYTES_MAX}",
+            json.len()
+        )));
+    }
+    Ok(json)
+}
+
+/// A module without the export has opened nothing.
+fn for_user(failure: Failure) -> Failure {
+    if failure.trap() == Some(Trap::NoSuchExport) { Failure::forbidden() } else { failure }
+}
