@@ -29,6 +29,12 @@ type QuorateExport =
  */
 type QuorateHandler = (tag: number) => QuorateBytes;
 
+/**
+ * Describes a type for the functions that end in `As`. The runtime trusts it. `sdk/types/shape.ts` makes it,
+ * and explains the kinds.
+ */
+type QuorateShape = readonly [kind: number, ...parts: unknown[]];
+
 interface QuorateRegistration {
   /** The section `quorate_manifest`. */
   manifest: object;
@@ -115,6 +121,24 @@ interface QuorateHost {
   toIntegerKey(value: number | bigint, width: number, isSigned: boolean): QuorateBytes;
   /** Decodes an integer of 1 to 8 bytes. It is a bigint only beyond ±(2^53 - 1). */
   fromIntegerKey(bytes: QuorateBytes, offset: number, width: number, isSigned: boolean): number | bigint;
+
+  // Conversions of values with a known type. They take only the usual cases, and give up on all others and on
+  // every mistake, by returning `undefined` or `otherwise`. The library then converts the value itself.
+
+  /** Returns `prefix` and the JSON, if they have at most 1 MiB. */
+  toJsonAs(shape: QuorateShape, value: unknown, prefix: QuorateBytes): QuorateBytes | undefined;
+  fromJsonAs(shape: QuorateShape, json: QuorateBytes, otherwise: unknown): unknown;
+  /** Returns `undefined` if there is no such key. */
+  getAs(shape: QuorateShape, key: QuorateBytes, otherwise: unknown): unknown;
+  /** Reads `{"name":args}` from the input, or `"name"`, which stands for `{"name":{}}` if `hasFields`. */
+  inputCall<F>(
+    byName: Record<string, readonly [callee: F, args: QuorateShape, hasFields: boolean] | undefined>,
+    offset: number,
+  ): [callee: F, args: unknown] | undefined;
+  /** Returns `prefix` and the key, if they have at most 1,024 bytes. */
+  toKeyAs(shape: QuorateShape, value: unknown, prefix: QuorateBytes): QuorateBytes | undefined;
+  /** Decodes a key that reaches to the end. */
+  fromKeyAs(shape: QuorateShape, bytes: QuorateBytes, offset: number): unknown;
 }
 
 /** Exists only while top-level code runs, so keep it in a constant. */

@@ -65,15 +65,23 @@ static JSString *to_key(JSContext *ctx, JSValueConst value) {
     return NULL;
 }
 
-static JSValue read_value(JSContext *ctx, JSValueConst key_value, bool is_json) {
+#define FETCH_FAILED -2
+
+/* Reads a value into `fetched`. Returns its length, or -1 if there is no such key. */
+static int64_t fetch(JSContext *ctx, JSValueConst key_value) {
     JSString *key = to_key(ctx, key_value);
-    if (!key) return JS_EXCEPTION;
+    if (!key) return FETCH_FAILED;
     int64_t length = store_get(str8(key), key->len, fetched.buf, fetched.allocated_size);
     bool has_room = length <= (int64_t)fetched.allocated_size;
     if (!has_room && (has_room = !reserve(&fetched, length))) store_get(str8(key), key->len, fetched.buf, length);
     release(ctx, key);
-    if (!has_room) return JS_ThrowOutOfMemory(ctx);
-    if (length < 0) return JS_UNDEFINED;
+    if (!has_room) JS_ThrowOutOfMemory(ctx);
+    return has_room ? length : FETCH_FAILED;
+}
+
+static JSValue read_value(JSContext *ctx, JSValueConst key, bool is_json) {
+    int64_t length = fetch(ctx, key);
+    if (length < 0) return length == FETCH_FAILED ? JS_EXCEPTION : JS_UNDEFINED;
     return is_json ? decode_json(ctx, fetched.buf, length) : new_bytes(ctx, fetched.buf, length);
 }
 
@@ -281,6 +289,8 @@ HOST_FUNCTION(from_integer_key) {
     return JS_ToBool(ctx, arguments[3]) ? new_signed(ctx, bits - sign_bit(width)) : new_unsigned(ctx, bits);
 }
 
+#include "shapes.c"
+
 typedef struct {
     const char *name;
     JSCFunction *function;
@@ -315,4 +325,10 @@ static const HostFunction host_functions[] = {
     {"toStringKey", host_to_string_key, 1},
     {"toIntegerKey", host_to_integer_key, 3},
     {"fromIntegerKey", host_from_integer_key, 4},
+    {"toJsonAs", host_to_json_as, 3},
+    {"fromJsonAs", host_from_json_as, 3},
+    {"getAs", host_get_as, 3},
+    {"inputCall", host_input_call, 2},
+    {"toKeyAs", host_to_key_as, 3},
+    {"fromKeyAs", host_from_key_as, 3},
 };
