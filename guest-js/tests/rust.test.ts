@@ -15,9 +15,18 @@ const TYPESCRIPT = {};
 
 test("the counter passes the script of the one in Rust", () => {
   const script = inRepository("modules/counter/behaviour.jsonl");
-  const hash = (module: string) =>
-    quorate("module", "run", module, "--script", script, "-o", "json").match(/"hash":"\w+"/)?.[0];
-  assert.ok(hash("target/tests/counter.wasm"));
+  const lines = quorate(
+    "module",
+    "run",
+    "target/tests/counter.wasm",
+    "--script",
+    script,
+    "-o",
+    "json",
+  ).trim();
+  const outcomes = lines.split("\n").map((line) => JSON.parse(line).outcome);
+  const largest = `${2n ** 64n - 1n}`;
+  assert.deepEqual(outcomes.slice(0, 9), ["0", "", "5", "42", "42", largest, largest, "0", "0"]);
 });
 
 /** Returns the result, or what a client sees of a refusal. */
@@ -32,14 +41,20 @@ async function outcome(step: Promise<unknown>): Promise<unknown> {
 
 /** Runs the same pseudo-random steps with any module. Returns their outcomes, and the data after each. */
 async function run(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
-  const sim = await simulate(ledger, first);
+  const sim = await simulate(ledger, { ...first, time: 1000 });
+  // Each log entry takes a microsecond, and a larger module needs more entries. Refused commands make up for that.
+  const catchUp = async (since: number) => {
+    while (Math.round(1000 * (sim.time - since)) < 40) await outcome(sim.call.release({ hold: 0n }));
+    await sim.advance(1);
+  };
+  await catchUp(1000);
   let state = 7;
   const below = (bound: number) => {
     state = (state * 48_271) % 0x7fff_ffff;
     return state % bound;
   };
   const pick = <T>(items: readonly T[]) => items[below(items.length)] as T;
-  const name = () => pick(["ann", "bob", "zoë\0😀", "__proto__", "7"]);
+  const name = () => pick(["ann", "zoë\0😀", "__proto__", "@ann", "@7", "é".repeat(33)]);
   const amount = () => pick([0n, 1n, 5n, 40n, 40n, 2n ** 53n + 1n, 2n ** 63n]);
   const openWorker = () => sim.session({ ...WORKER, "work-slots": `${1 + below(3)}` });
   const workers = [await openWorker(), await openWorker()];
@@ -75,9 +90,13 @@ async function run(first: typeof TYPESCRIPT, second: typeof TYPESCRIPT) {
     () => sim.send("query", JSON.stringify({ statement: { account: name(), limit: 2 } })),
   ];
   const history = [];
-  for (let number = 1; number <= 400; number++) {
+  for (let number = 1; number <= 300; number++) {
     history.push([await outcome(pick(steps)()), await sim.data(), await sim.timers()]);
-    if (first !== second && number % 50 === 0) await sim.upgrade(ledger, number % 100 === 0 ? first : second);
+    if (first !== second && number % 60 === 0) {
+      const since = sim.time;
+      await sim.upgrade(ledger, number % 120 === 0 ? first : second);
+      await catchUp(since);
+    }
   }
   return history;
 }

@@ -13,7 +13,7 @@ const start = () => simulate(types, { module: "types" });
 // The library for Rust is checked with the same list.
 test("keys and values have the bytes of the shared list", async () => {
   const sim = await start();
-  for (const { type, json, key } of encodings) {
+  for (const { type, json, key } of encodings.flatMap((it) => [it, { ...it, type: `slow-${it.type}` }])) {
     const result = await sim.send("call", `{"${type}":${json}}`);
     assert.equal(result, key === undefined ? json : `[[${json},${json}]]`);
     const stored = (await sim.data()).find(([it]) => toHex(it) === toHex(`${type}\0`) + (key ?? ""));
@@ -30,6 +30,17 @@ test("tests get values of the types that the module has", async () => {
   assert.deepEqual(await sim.call.tree({ children: [{ children: [] }] }), { children: [{ children: [] }] });
   assert.deepEqual(await sim.call.subset({ a: 1, b: 2 }), { a: 1, b: 2 });
   assert.equal(await sim.query.ping(), undefined);
+});
+
+test("a value that the runtime leaves to the library gets the same bytes", async () => {
+  const sim = await start();
+  for (const name of ["object", "slow-object"]) {
+    const result = await sim.send(
+      "call",
+      `{"${name}":{ "count": 1.0, "kind": {"sized": {"width": 2}}, "n\\u0061me": "é" }}`,
+    );
+    assert.equal(result, '{"name":"é","note":null,"kind":{"sized":{"width":2}},"count":1}');
+  }
 });
 
 test("absent fields get their default, which no handler can change", async () => {

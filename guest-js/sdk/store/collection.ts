@@ -9,7 +9,7 @@ import { BAD, reason, wrongType } from "../types/mismatch.ts";
 import type { AnyType, KeyCodec, KeyType } from "../types/type.ts";
 import type { Budget } from "./budget.ts";
 import type { CapabilityList } from "./sessions.ts";
-import { checkKey, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
+import { checkKey, past, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
 
 const { getAs, fromJsonAs, toJsonAs, toKeyAs, fromKeyAs } = host;
 
@@ -57,23 +57,22 @@ export function prefixOf(name: string): Bytes {
   return `${name}\0`;
 }
 
-export function codecOf<K>(name: string, type: KeyType<K>): KeyCodec<K> {
-  if (type?.key === undefined) throw new TypeError(`the key of ${name} has a type that cannot be a key`);
-  return type.key;
-}
-
 /** The stored keys of a collection. */
 export interface Keys<K> {
   readonly name: string;
   readonly prefix: Bytes;
+  /** The first key after the collection. */
+  readonly end: Bytes;
   readonly codec: KeyCodec<K>;
+  readonly encodePrefix: (start: unknown) => Bytes;
   readonly encode: (key: unknown) => Bytes;
   readonly decode: (stored: Bytes) => K;
 }
 
 export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
   const prefix = prefixOf(name);
-  const codec = codecOf(name, type);
+  const codec = type?.key;
+  if (codec === undefined) throw new TypeError(`the key of ${name} has a type that cannot be a key`);
   const shape = type.shape;
   const decode = (stored: Bytes) => {
     const reader = { bytes: stored, at: prefix.length };
@@ -84,7 +83,12 @@ export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
   return {
     name,
     prefix,
+    end: past(prefix),
     codec,
+    encodePrefix(start) {
+      if (!codec.encodePrefix) throw new TypeError("only tuples, strings and bytes have a prefix");
+      return checkKey(prefix + codec.encodePrefix(start));
+    },
     encode: (key) => toKeyAs(shape, key, prefix) ?? checkKey(prefix + codec.encode(key)),
     decode: (stored) => (fromKeyAs(shape, stored, prefix.length) as K | undefined) ?? decode(stored),
   };

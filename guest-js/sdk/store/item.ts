@@ -64,6 +64,7 @@ export class Sequence<N extends number | bigint> {
   private readonly type: KeyType<N>;
   private readonly item: Item<N>;
   private readonly key: Bytes;
+  private readonly values: Values<N>;
   private readonly zero: N;
 
   constructor(name: string, type: KeyType<N>) {
@@ -72,11 +73,12 @@ export class Sequence<N extends number | bigint> {
     this.type = type;
     this.item = new Item(name, type);
     this.key = prefixOf(name);
+    this.values = valuesOf(name, type);
     this.zero = zero;
   }
 
-  next(cx: Context): N {
-    let next = this.item.get(cx) ?? this.zero;
+  next(_cx: Context): N {
+    let next = this.values.load(this.key) ?? this.zero;
     next++;
     const json = host.toJsonAs(this.type.shape, next, "");
     if (json === undefined)

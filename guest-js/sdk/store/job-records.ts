@@ -1,6 +1,7 @@
 // The stored form of jobs and their workers. All keys have the prefix of the collection. The totals have only
 // the prefix, and the other keys go on with one byte for their kind.
 
+import { fromUuid } from "../bytes.ts";
 import { malformedState } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { t } from "../types/t.ts";
@@ -12,11 +13,12 @@ import type { Job, JobState, JobTotals } from "./job.ts";
 import type { Span } from "./range.ts";
 import { past, put, remove, valueTooLarge } from "./store.ts";
 
+const { fromIntegerKey, toIntegerKey } = host;
+
 const JOB_BYTES_MAX = 128 << 10;
 /** The number of lost jobs for each slot, after which a worker without a report gets no more. */
 export const LOST_PER_SLOT_MAX = 3;
-/** In the order in which they are stored. */
-const TOTALS = ["submitted", "waiting", "pausing", "running", "failed", "finished"] as const;
+const NO_TOTALS = "\0".repeat(6 * 8);
 
 const JOB = "\0";
 const WAITING = "\x01";
@@ -46,10 +48,9 @@ const Worker = t.object({
 });
 export type Worker = Infer<typeof Worker>;
 
-const sessionKey = t.uuid().key.encode;
-export const idKey = (id: bigint): Bytes => host.toIntegerKey(id, 8, false);
+export const idKey = (id: bigint): Bytes => toIntegerKey(id, 8, false);
 /** Decodes the id at the end of a key. */
-export const idOf = (key: Bytes): bigint => BigInt(host.fromIntegerKey(key, key.length - 8, 8, false));
+export const idOf = (key: Bytes): bigint => BigInt(fromIntegerKey(key, key.length - 8, 8, false));
 
 export function isFree({ jobs, slots, lost }: Worker): boolean {
   return jobs.length < slots && lost < LOST_PER_SLOT_MAX * slots;
@@ -71,13 +72,17 @@ export class JobRecords<J> {
   }
 
   totals(): JobTotals {
-    const bytes = host.get(this.prefix) ?? "\0".repeat(8 * TOTALS.length);
-    if (bytes.length !== 8 * TOTALS.length) throw malformedState(this.name, "expected six numbers");
-    const totals = {} as JobTotals;
-    TOTALS.forEach((name, at) => {
-      totals[name] = Number(host.fromIntegerKey(bytes, 8 * at, 8, false));
-    });
-    return totals;
+    const bytes = host.get(this.prefix) ?? NO_TOTALS;
+    if (bytes.length !== NO_TOTALS.length) throw malformedState(this.name, "expected six numbers");
+    const at = (position: number) => fromIntegerKey(bytes, 8 * position, 8, false) as number;
+    return {
+      submitted: at(0),
+      waiting: at(1),
+      pausing: at(2),
+      running: at(3),
+      failed: at(4),
+      finished: at(5),
+    };
   }
 
   bytesOf(id: bigint): Bytes | undefined {
@@ -149,7 +154,7 @@ export class JobRecords<J> {
     const prefix = this.prefix + FREE + host.toStringKey(capability);
     const next = cursor(prefix, past(prefix), KEYS_ONLY, 2);
     const first = next()?.[0].slice(-16);
-    return except !== null && first === sessionKey(except) ? next()?.[0].slice(-16) : first;
+    return except !== null && first === fromUuid(except) ? next()?.[0].slice(-16) : first;
   }
 
   worker(session: Bytes): Worker | undefined {
@@ -178,8 +183,9 @@ export class JobRecords<J> {
     else checkEmpty(this.name, value);
   }
 
-  private setTotals(totals: JobTotals): void {
-    put(this.prefix, TOTALS.map((name) => host.toIntegerKey(totals[name], 8, false)).join(""));
+  private setTotals({ submitted, waiting, pausing, running, failed, finished }: JobTotals): void {
+    const of = (count: number) => toIntegerKey(count, 8, false);
+    put(this.prefix, of(submitted) + of(waiting) + of(pausing) + of(running) + of(failed) + of(finished));
   }
 
   /** Returns the key of a job in the list of the waiting or of the failed ones. */
@@ -190,7 +196,7 @@ export class JobRecords<J> {
 
   private freeKeys(session: Bytes, worker: Worker | undefined): Bytes[] {
     if (!worker || !isFree(worker)) return [];
-    const order = host.toIntegerKey(worker.jobs.length, 4, false) + host.toIntegerKey(worker.since, 8, false);
+    const order = toIntegerKey(worker.jobs.length, 4, false) + toIntegerKey(worker.since, 8, false);
     return worker.capabilities.map((it) => this.prefix + FREE + host.toStringKey(it) + order + session);
   }
 }

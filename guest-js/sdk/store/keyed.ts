@@ -56,6 +56,6 @@ export abstract class Keyed<K> {
   }
 
   protected span(bounds: Bounds<K> | undefined): Span {
-    return spanOf(this.storedKeys.prefix, this.storedKeys.codec, bounds);
+    return spanOf(this.storedKeys, bounds);
   }
 }

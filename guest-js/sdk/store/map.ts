@@ -1,27 +1,36 @@
 // An ordered map of keys to values.
 
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
+import { host } from "../runtime.ts";
+import { BAD } from "../types/mismatch.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import { declareCollection, type Values, valuesOf } from "./collection.ts";
 import { Keyed } from "./keyed.ts";
 import { type Bounds, Range } from "./range.ts";
 import { put, remove } from "./store.ts";
 
+const { getAs, toJsonAs, toKeyAs } = host;
+
 /** A value that you get is a copy. To change it, `set` it again. */
 export class StoredMap<K, V> extends Keyed<K> {
+  readonly get: (cx: ReadContext, key: K) => V | undefined;
+  readonly set: (cx: Context, key: K, value: V) => void;
   protected readonly storedValues: Values<V>;
 
-  constructor(name: string, key: KeyType<K>, value: AnyType<V>) {
-    super(name, key);
-    this.storedValues = valuesOf(name, value);
-  }
-
-  get(_cx: ReadContext, key: K): V | undefined {
-    return this.storedValues.load(this.storedKeys.encode(key));
-  }
-
-  set(_cx: Context, key: K, value: V): void {
-    put(this.storedKeys.encode(key), this.storedValues.encode(value));
+  constructor(name: string, keyType: KeyType<K>, valueType: AnyType<V>) {
+    super(name, keyType);
+    this.storedValues = valuesOf(name, valueType);
+    const { prefix, encode: encodeKey } = this.storedKeys;
+    const { load, encode } = this.storedValues;
+    const [keyShape, shape] = [keyType.shape, valueType.shape];
+    // Most commands consist of these two. So they ask the runtime directly, and save the calls in between.
+    this.get = (_, key) => {
+      const value = getAs(shape, toKeyAs(keyShape, key, prefix) ?? encodeKey(key), BAD);
+      return value === BAD ? load(encodeKey(key)) : (value as V | undefined);
+    };
+    this.set = (_, key, value) => {
+      put(toKeyAs(keyShape, key, prefix) ?? encodeKey(key), toJsonAs(shape, value, "") ?? encode(value));
+    };
   }
 
   delete(_cx: Context, key: K): void {

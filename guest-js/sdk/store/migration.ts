@@ -9,7 +9,7 @@ import { Refusal } from "../errors.ts";
 import { phase } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES } from "./budget.ts";
-import { counts } from "./store.ts";
+import { effectCount, writeCount } from "./store.ts";
 
 export interface MigrationStep {
   readonly from: number;
@@ -50,7 +50,7 @@ interface Conversions {
 
 let conversions: Conversions | undefined;
 
-const changes = () => counts.writes + counts.effects;
+const changes = () => writeCount + effectCount;
 const misuse = (message: string) => new Refusal(Refusal.NO_MIGRATION, message);
 
 /** Continues the conversion of a collection, unless an earlier step has finished it. */
@@ -77,11 +77,10 @@ export function convert(name: string, passes: Pass[]): void {
 function run(state: Conversions, name: string, passes: Pass[]): boolean {
   // Each step would repeat the earlier change.
   if (changes() !== state.changes) throw misuse(`convert ${name} before all other changes of the migration`);
-  const effects = counts.effects;
+  const effects = effectCount;
   for (const pass of passes.slice(state.progress.pass)) {
     const next = pass(state.from, state.budget);
-    if (counts.effects !== effects)
-      throw misuse(`the conversion of ${name} cannot set timers or send requests`);
+    if (effectCount !== effects) throw misuse(`the conversion of ${name} cannot set timers or send requests`);
     state.from = next ?? "";
     if (next !== undefined) return false;
     state.progress.pass++;

@@ -3,13 +3,15 @@
 import { fromHex, toHex } from "../bytes.ts";
 import { malformedPayload } from "../errors.ts";
 import type { Bytes } from "../runtime.ts";
+import { isObject } from "../types/object.ts";
 import type { Page } from "../types/t.ts";
-import type { KeyCodec } from "../types/type.ts";
+import type { Keys } from "./collection.ts";
 import { cursor, DESCENDING, type Entry } from "./cursor.ts";
-import { after, checkKey, KEY_BYTES_MAX, past, SCAN_KEYS_MAX } from "./store.ts";
+import { after, KEY_BYTES_MAX, past, SCAN_KEYS_MAX } from "./store.ts";
 
 /** A page ends after the entry that reaches this number of bytes, so that it fits into an answer. */
 const PAGE_BYTES = 256 << 10;
+const INEQUALITIES = ["gt", "gte", "lt", "lte"];
 const SKIPPED: unique symbol = Symbol("skipped");
 
 type Prefix<K> = K extends string
@@ -36,28 +38,31 @@ export interface Span {
   readonly prefix: Bytes;
   readonly start: Bytes;
   readonly end: Bytes;
+  /** The length of the prefix and the encoded key, if the bounds allow only one key. */
+  readonly keyEnd?: number | undefined;
 }
 
 /** In an index, more bytes follow the encoded key. */
-export function spanOf<K>(prefix: Bytes, codec: KeyCodec<K>, bounds: Bounds<K> = {}): Span {
+export function spanOf<K>(keys: Keys<K>, bounds: Bounds<K> | undefined): Span {
+  const prefix = keys.prefix;
   let start = prefix;
-  let end = past(prefix);
-  if (typeof bounds !== "object") throw new TypeError("expected bounds such as { eq: key }");
-  for (const [kind, value] of Object.entries(bounds)) {
+  let end = keys.end;
+  let keyEnd: number | undefined;
+  if (bounds !== undefined && !isObject(bounds)) throw new TypeError("expected bounds such as { eq: key }");
+  for (const kind in bounds) {
+    const value = bounds[kind];
     const isExact = kind === "eq" || kind === "prefix";
-    if (!isExact && !["gt", "gte", "lt", "lte"].includes(kind))
-      throw new TypeError(`there is no bound ${kind}`);
+    if (!isExact && !INEQUALITIES.includes(kind)) throw new TypeError(`there is no bound ${kind}`);
     // An `eq` that is undefined by mistake must not select everything.
     if (value === undefined && !isExact) continue;
-    const encode = kind === "prefix" ? codec.encodePrefix : codec.encode;
-    if (!encode) throw new TypeError("only tuples, strings and bytes have a prefix");
-    const key = checkKey(prefix + encode(value));
+    const key = kind === "prefix" ? keys.encodePrefix(value) : keys.encode(value);
     const lower = kind === "gt" ? past(key) : isExact || kind === "gte" ? key : start;
     const upper = kind === "lt" ? key : isExact || kind === "lte" ? past(key) : end;
     if (lower > start) start = lower;
     if (upper < end) end = upper;
+    if (kind === "eq") keyEnd = key.length;
   }
-  return { prefix, start, end };
+  return { prefix, start, end, keyEnd };
 }
 
 /** Returns `limit` within the number of keys that one scan visits. */
@@ -69,11 +74,12 @@ export function clamped(limit: number, min: number): number {
 
 /** Each item that is read costs fuel, so limit a long range with `take` or `page`. */
 export class Range<T> implements Iterable<T> {
-  private readonly span: Span;
-  private readonly flags: number;
-  private readonly decode: (key: Bytes, value: Bytes) => T | typeof SKIPPED;
+  // With `declare`, the constructor sets each field only once.
+  declare private readonly span: Span;
+  declare private readonly flags: number;
+  declare private readonly decode: (key: Bytes, value: Bytes) => T | typeof SKIPPED;
   /** Finds the row for the entry of an index. */
-  private readonly rowOf: ((key: Bytes) => Entry) | undefined;
+  declare private readonly rowOf: ((key: Bytes) => Entry) | undefined;
 
   constructor(span: Span, flags: number, decode: Range<T>["decode"], rowOf?: (key: Bytes) => Entry) {
     this.span = span;

@@ -8,8 +8,11 @@ export const VALUE_BYTES_MAX = 1 << 20;
 /** Most keys that one scan or range deletion visits. */
 export const SCAN_KEYS_MAX = 10_000;
 
-/** Counts the writes and the effects. Only a difference within one operation means something. */
-export const counts = { writes: 0, effects: 0 };
+/** The numbers of writes and effects. Only a difference within one operation means something. */
+export let writeCount = 0;
+export let effectCount = 0;
+
+const { put: hostPut } = host;
 
 interface Journal {
   /** The old value of each written key. */
@@ -37,20 +40,20 @@ export function valueTooLarge(what: string, value: Bytes, limit: number): Refusa
 
 /** The caller has checked the lengths. */
 export function put(key: Bytes, value: Bytes): void {
-  counts.writes++;
+  writeCount++;
   journal?.old.push([key, host.get(key)]);
-  host.put(key, value);
+  hostPut(key, value);
 }
 
 export function remove(key: Bytes): void {
-  counts.writes++;
+  writeCount++;
   journal?.old.push([key, host.get(key)]);
   host.delete(key);
 }
 
 export function removeRange(start: Bytes, end: Bytes, limit: number): number {
   if (start >= end) return 0;
-  counts.writes++;
+  writeCount++;
   if (!journal) return host.deleteRange(start, end, limit);
   let removed = 0;
   while (removed < limit) {
@@ -63,7 +66,7 @@ export function removeRange(start: Bytes, end: Bytes, limit: number): number {
 }
 
 export function emit(effect: Bytes): void {
-  counts.effects++;
+  effectCount++;
   if (journal) journal.effects.push(effect);
   else host.emit(effect);
 }

@@ -5,17 +5,17 @@ import { malformedState, Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { BAD } from "../types/mismatch.ts";
 import type { Shape } from "../types/shape.ts";
-import type { KeyCodec, KeyType } from "../types/type.ts";
-import { codecOf, type Keys, prefixOf, type Values } from "./collection.ts";
+import type { KeyType } from "../types/type.ts";
+import { type Keys, keysOf, type Values } from "./collection.ts";
 import { type Entry, firstKey, KEYS_ONLY } from "./cursor.ts";
-import { type Bounds, Range, spanOf } from "./range.ts";
+import { type Bounds, Range, type Span, spanOf } from "./range.ts";
 
 /** An index as its table sees it. */
 export class StoredIndex<F, K, V> {
   readonly name: string;
   readonly prefix: Bytes;
   readonly isUnique: boolean;
-  readonly codec: KeyCodec<F>;
+  readonly fields: Keys<F>;
   private readonly shape: Shape;
   private readonly field: (row: V) => F | null | undefined;
   private readonly rowKeys: Keys<K>;
@@ -28,9 +28,9 @@ export class StoredIndex<F, K, V> {
     rowKeys: Keys<K>,
   ) {
     this.name = name;
-    this.prefix = prefixOf(name);
+    this.fields = keysOf(name, type);
+    this.prefix = this.fields.prefix;
     this.isUnique = isUnique;
-    this.codec = codecOf(name, type);
     this.shape = type.shape;
     this.field = field;
     this.rowKeys = rowKeys;
@@ -40,14 +40,17 @@ export class StoredIndex<F, K, V> {
   entryOf(rowKey: Bytes, row: V): Bytes | undefined {
     const field = this.field(row);
     if (field === undefined || field === null) return undefined;
-    const start = host.toKeyAs(this.shape, field, this.prefix) ?? this.prefix + this.codec.encode(field);
+    const start =
+      host.toKeyAs(this.shape, field, this.prefix) ?? this.prefix + this.fields.codec.encode(field);
     return start + rowKey.slice(this.rowKeys.prefix.length);
   }
 
   /** Returns the stored key of the row of an entry, unless the field has another type. */
   rowKeyOf(entry: Bytes): Bytes | undefined {
     const reader = { bytes: entry, at: this.prefix.length };
-    return this.codec.decode(reader) === BAD ? undefined : this.rowKeys.prefix + entry.slice(reader.at);
+    return this.fields.codec.decode(reader) === BAD
+      ? undefined
+      : this.rowKeys.prefix + entry.slice(reader.at);
   }
 
   /** Throws if the index is unique, and another row has the same field. */
@@ -91,18 +94,22 @@ export class Index<F, K, V> {
 
   /** Returns the keys of the rows, without reading the rows. */
   keys(_cx: ReadContext, bounds?: Bounds<F>): Range<K> {
-    const span = spanOf(this.stored.prefix, this.stored.codec, bounds);
-    return new Range(span, KEYS_ONLY, (entry) =>
-      this.rowKeys.decode(this.stored.rowKeyOf(entry) ?? this.stale()),
-    );
+    const span = spanOf(this.stored.fields, bounds);
+    return new Range(span, KEYS_ONLY, (entry) => this.rowKeys.decode(this.rowKeyOf(entry, span)));
   }
 
   private rows<T>(bounds: Bounds<F> | undefined, decode: (key: Bytes, value: Bytes) => T): Range<T> {
+    const span = spanOf(this.stored.fields, bounds);
     const rowOf = (entry: Bytes): Entry => {
-      const key = this.stored.rowKeyOf(entry) ?? this.stale();
+      const key = this.rowKeyOf(entry, span);
       return [key, host.get(key) ?? this.stale()];
     };
-    return new Range(spanOf(this.stored.prefix, this.stored.codec, bounds), KEYS_ONLY, decode, rowOf);
+    return new Range(span, KEYS_ONLY, decode, rowOf);
+  }
+
+  private rowKeyOf(entry: Bytes, { keyEnd }: Span): Bytes {
+    if (keyEnd !== undefined) return this.rowKeys.prefix + entry.slice(keyEnd);
+    return this.stored.rowKeyOf(entry) ?? this.stale();
   }
 
   private stale(): never {

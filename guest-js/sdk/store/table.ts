@@ -46,16 +46,16 @@ export class Table<K, V> extends StoredMap<K, V> {
     return Object.assign(this, { [property]: index } as { [_ in Name]: Index<F, K, V> });
   }
 
-  override set(_cx: Context, key: K, value: V): void {
+  override readonly set = (_cx: Context, key: K, value: V): void => {
     const stored = this.storedKeys.encode(key);
     const bytes = this.storedValues.encode(value);
-    this.updateIndexes(stored, value);
+    this.updateIndexes(0, stored, this.storedValues.load(stored), value);
     put(stored, bytes);
-  }
+  };
 
   override delete(_cx: Context, key: K): void {
     const stored = this.storedKeys.encode(key);
-    this.updateIndexes(stored, undefined);
+    this.updateIndexes(0, stored, this.storedValues.load(stored), undefined);
     remove(stored);
   }
 
@@ -69,25 +69,22 @@ export class Table<K, V> extends StoredMap<K, V> {
     return [(from, budget) => this.repair.run(from, budget)];
   }
 
-  /** Checks all indexes before the first write, because the module may catch an exception and go on. */
-  private updateIndexes(key: Bytes, row: V | undefined): void {
+  /**
+   * Updates the indexes from the position `at` on. The recursion checks all of them before the first write,
+   * because the module may catch an exception and go on.
+   */
+  private updateIndexes(at: number, key: Bytes, oldRow: V | undefined, row: V | undefined): void {
     const indexes = this.storedIndexes;
-    const oldRow = this.storedValues.load(key);
-    const entries = [];
-    for (let at = 0; at < indexes.length; at++) {
-      const index = indexes[at] as StoredIndex<unknown, K, V>;
-      const entry = row === undefined ? undefined : index.entryOf(key, row);
-      if (entry !== undefined) index.checkUnique(checkKey(entry), key);
-      entries[at] = entry;
-    }
-    const oldEntries = oldRow === undefined ? undefined : indexes.map((index) => index.entryOf(key, oldRow));
-    for (let at = 0; at < indexes.length; at++) {
-      const old = oldEntries?.[at];
-      const entry = entries[at];
-      if (entry === old) continue;
-      if (old !== undefined && old.length <= KEY_BYTES_MAX) remove(old);
-      if (entry !== undefined) put(entry, "");
-    }
+    if (at === indexes.length) return;
+    const index = indexes[at] as StoredIndex<unknown, K, V>;
+    const old = oldRow === undefined ? undefined : index.entryOf(key, oldRow);
+    const entry = row === undefined ? undefined : index.entryOf(key, row);
+    if (entry !== undefined && (index.isUnique || entry.length > KEY_BYTES_MAX))
+      index.checkUnique(checkKey(entry), key);
+    if (at + 1 < indexes.length) this.updateIndexes(at + 1, key, oldRow, row);
+    if (entry === old) return;
+    if (old !== undefined && old.length <= KEY_BYTES_MAX) remove(old);
+    if (entry !== undefined) put(entry, "");
   }
 }
 

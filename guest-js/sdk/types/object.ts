@@ -32,7 +32,9 @@ function converter(steps: Step[]): (value: unknown) => never {
   return (value) => {
     if (!isObject(value)) return mismatch("an object", value) as never;
     const result: Record<string, unknown> = {};
-    for (const { from, to, convert, isInherited } of fields) {
+    // The interpreter needs several times as long for `for ... of`.
+    for (let at = 0; at < fields.length; at++) {
+      const { from, to, convert, isInherited } = fields[at] as (typeof fields)[number];
       const converted = convert(isInherited && !Object.hasOwn(value, from) ? undefined : value[from]);
       if (converted === BAD) return inside(from) as never;
       if (converted !== undefined) result[to] = converted;

@@ -1,6 +1,8 @@
 // Has a command for each type. It stores its argument, as a key if it can be one, and returns what it reads.
 
-import { command, defineModule, item, type KeyType, map, query, type Type, t } from "quorate";
+import { command, defineModule, item, type KeyType, map, query, t } from "quorate";
+import { OTHER } from "../../sdk/types/shape.ts";
+import { Type } from "../../sdk/types/type.ts";
 
 function asKey<T>(name: string, type: KeyType<T>) {
   const stored = map(name, type, type);
@@ -32,63 +34,70 @@ interface Tree {
   children: Tree[];
 }
 
-export default defineModule({
-  commands: {
-    string: asKey("string", t.string()),
-    boolean: asKey("boolean", t.boolean()),
-    null: asKey("null", t.null()),
-    u8: asKey("u8", t.u8()),
-    i8: asKey("i8", t.i8()),
-    u16: asKey("u16", t.u16()),
-    i16: asKey("i16", t.i16()),
-    u32: asKey("u32", t.u32()),
-    i32: asKey("i32", t.i32()),
-    uint: asKey("uint", t.uint()),
-    int: asKey("int", t.int()),
-    u64: asKey("u64", t.u64()),
-    i64: asKey("i64", t.i64()),
-    timestamp: asKey("timestamp", t.timestamp()),
-    uuid: asKey("uuid", t.uuid()),
-    bytes: asKey("bytes", t.bytes()),
-    tuple: asKey("tuple", t.tuple(t.tuple(t.u8(), t.string()), t.i32(), t.boolean())),
-    numbers: asValue("numbers", t.array(t.number())),
-    record: asValue("record", t.record(t.u8())),
-    json: asValue("json", t.json()),
-    object: asValue(
-      "object",
-      t.object({
-        name: t.string(),
-        note: t.string().optional(),
-        kind: t.union(t.literal("plain"), t.object({ sized: t.object({ width: t.u8() }) })),
-        count: t.u8().default(1),
-      }),
-    ),
-    tree: asValue(
-      "tree",
-      t.recursive<Tree>("Tree", (tree) => t.object({ children: t.array(tree) })),
-    ),
-    subset: asValue("subset", t.union(t.object({ a: t.u8() }), t.object({ a: t.u8(), b: t.u8() }))),
-    tagged: asValue(
-      "tagged",
-      t.union(
-        t.object({ kind: t.literal("a"), x: t.u8() }),
-        t.object({ kind: t.literal("b"), x: t.string() }),
-      ),
-    ),
-    placeOrder: command({
-      aliases: ["buy"],
-      args: {
-        lines: t.array(t.object({ price: t.int({ min: 1, max: 99 }) })),
-        tags: t.array(t.string()).default([]),
-        constructor: t.string().nullable(),
-      },
-      returns: t.array(t.string().nullable()),
-      handler(_, args) {
-        args.tags.push("seen");
-        return [args.constructor, ...args.tags];
-      },
+const commands = {
+  string: asKey("string", t.string()),
+  boolean: asKey("boolean", t.boolean()),
+  null: asKey("null", t.null()),
+  u8: asKey("u8", t.u8()),
+  i8: asKey("i8", t.i8()),
+  u16: asKey("u16", t.u16()),
+  i16: asKey("i16", t.i16()),
+  u32: asKey("u32", t.u32()),
+  i32: asKey("i32", t.i32()),
+  uint: asKey("uint", t.uint()),
+  int: asKey("int", t.int()),
+  u64: asKey("u64", t.u64()),
+  i64: asKey("i64", t.i64()),
+  timestamp: asKey("timestamp", t.timestamp()),
+  uuid: asKey("uuid", t.uuid()),
+  bytes: asKey("bytes", t.bytes()),
+  tuple: asKey("tuple", t.tuple(t.tuple(t.u8(), t.string()), t.i32(), t.boolean())),
+  numbers: asValue("numbers", t.array(t.number())),
+  record: asValue("record", t.record(t.u8())),
+  json: asValue("json", t.json()),
+  object: asValue(
+    "object",
+    t.object({
+      name: t.string(),
+      note: t.string().optional(),
+      kind: t.union(t.literal("plain"), t.object({ sized: t.object({ width: t.u8() }) })),
+      count: t.u8().default(1),
     }),
-  },
+  ),
+  tree: asValue(
+    "tree",
+    t.recursive<Tree>("Tree", (tree) => t.object({ children: t.array(tree) })),
+  ),
+  subset: asValue("subset", t.union(t.object({ a: t.u8() }), t.object({ a: t.u8(), b: t.u8() }))),
+  tagged: asValue(
+    "tagged",
+    t.union(t.object({ kind: t.literal("a"), x: t.u8() }), t.object({ kind: t.literal("b"), x: t.string() })),
+  ),
+  placeOrder: command({
+    aliases: ["buy"],
+    args: {
+      lines: t.array(t.object({ price: t.int({ min: 1, max: 99 }) })),
+      tags: t.array(t.string()).default([]),
+      constructor: t.string().nullable(),
+    },
+    returns: t.array(t.string().nullable()),
+    handler(_, args) {
+      args.tags.push("seen");
+      return [args.constructor, ...args.tags];
+    },
+  }),
+};
+
+/** The same without the help of the runtime, which takes only the usual values. */
+function slowly({ args }: { args: unknown }, name: string) {
+  const type = new Type({ ...(args as Type<unknown>), shape: OTHER });
+  return type.key ? asKey(name, type as KeyType<unknown>) : asValue(name, type);
+}
+
+const slow = Object.entries(commands).map(([name, usual]) => [`slow-${name}`, slowly(usual, `slow-${name}`)]);
+
+export default defineModule({
+  commands: { ...(Object.fromEntries(slow) as object), ...commands },
   queries: {
     ping: query({ allow: () => true, handler() {} }),
   },

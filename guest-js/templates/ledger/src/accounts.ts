@@ -1,7 +1,17 @@
 // Accounts and their statements. Amounts are whole cents.
 
-import { type Context, type Infer, map, type ReadContext, sequence, set, t, table } from "quorate";
-import { InsufficientFunds, InvalidAmount, NoSuchAccount } from "./errors.ts";
+import {
+  byteLength,
+  type Context,
+  type Infer,
+  map,
+  type ReadContext,
+  sequence,
+  set,
+  t,
+  table,
+} from "quorate";
+import { InsufficientFunds, InvalidAmount, InvalidName, NAME_BYTES_MAX, NoSuchAccount } from "./errors.ts";
 
 const TOTAL_MAX = 2n ** 64n - 1n;
 
@@ -41,9 +51,9 @@ export const entries = table("entries", t.u64(), Entry).index(
 export const ids = sequence("ids", t.u64());
 
 export function load(cx: ReadContext, account: string): Account {
-  const found = accounts.get(cx, account);
-  if (!found) throw new NoSuchAccount({ account });
-  return found;
+  const found = account.length <= NAME_BYTES_MAX && accounts.get(cx, account);
+  if (found) return found;
+  throw byteLength(account) > NAME_BYTES_MAX ? new InvalidName() : new NoSuchAccount({ account });
 }
 
 /** Makes available money held. All money leaves an account this way. */

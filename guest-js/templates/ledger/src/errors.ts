@@ -4,8 +4,8 @@ import { defineError, t } from "quorate";
 
 /** The only client that may do payouts. `quorate identity client` generates its identity. */
 export const PAYOUT_CLIENT = "payouts";
-// Users are not trusted, so all that they can store or ask for has a limit.
 export const NAME_BYTES_MAX = 64;
+// Users are not trusted. Their transfers still add entries without end, as fast as the nodes allow.
 export const ACCOUNTS_PER_USER_MAX = 8;
 
 export const NoSuchAccount = defineError("no-such-account", {
@@ -19,7 +19,7 @@ export const AccountExists = defineError("account-exists", {
 });
 export const InvalidName = defineError("invalid-name", {
   code: 3,
-  message: `the name of an account has 1 to ${NAME_BYTES_MAX} bytes`,
+  message: `a name has 1 to ${NAME_BYTES_MAX} bytes; that of a user's account is @ and then a-z, 0-9 or -, and no other begins with @`,
 });
 export const InsufficientFunds = defineError("insufficient-funds", {
   code: 4,
@@ -41,4 +41,8 @@ export const NotThePayoutClient = defineError("not-the-payout-client", {
 export const TooManyAccounts = defineError("too-many-accounts", {
   code: 8,
   message: `a user can have ${ACCOUNTS_PER_USER_MAX} accounts`,
+});
+export const SameAccount = defineError("same-account", {
+  code: 9,
+  message: "the money would stay in the same account",
 });

@@ -42,6 +42,7 @@ import {
   NoSuchHold,
   NotThePayoutClient,
   PAYOUT_CLIENT,
+  SameAccount,
   TooManyAccounts,
 } from "./errors.ts";
 
@@ -79,6 +80,15 @@ function release(cx: Context, id: bigint): void {
   giveBack(cx, account, amount);
 }
 
+/**
+ * Users have names of their own, so that none takes a name to which a client will send money. The few
+ * characters keep a user from imitating the name of another.
+ */
+function mayHaveName(user: User | undefined, name: string): boolean {
+  const isAllowed = user ? /^@[a-z0-9-]+$/.test(name) : name !== "" && !name.startsWith("@");
+  return isAllowed && byteLength(name) <= NAME_BYTES_MAX;
+}
+
 function ownedBy(cx: ReadContext, user: User): string[] {
   return owned
     .keys(cx, { prefix: [user.id] })
@@ -97,11 +107,12 @@ function giveTo(cx: Context, user: User, account: string): void {
 export default defineModule({
   commands: {
     open: command({
-      description: "Opens an account. If a user opens it, it belongs to this user.",
+      description:
+        "Opens an account. If a user opens it, it belongs to this user, and has a name such as `@ann`.",
       args: { account: t.string() },
       allow: () => true,
       handler(cx, { account }) {
-        if (account === "" || byteLength(account) > NAME_BYTES_MAX) throw new InvalidName();
+        if (!mayHaveName(cx.user, account)) throw new InvalidName();
         if (accounts.has(cx, account)) throw new AccountExists();
         accounts.set(cx, account, { available: 0n, held: 0n });
         if (cx.user) giveTo(cx, cx.user, account);
@@ -120,6 +131,7 @@ export default defineModule({
       returns: t.u64(),
       allow: (user, { from }, cx) => owned.has(cx, [user.id, from]),
       handler(cx, { from, to, amount }) {
+        if (from === to) throw new SameAccount();
         reserve(cx, from, amount);
         send(cx, from, to, amount);
         return load(cx, from).available;

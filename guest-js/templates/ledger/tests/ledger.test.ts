@@ -55,12 +55,12 @@ test("a statement has pages, with the newest entry first", async () => {
 test("users reach only their own accounts", async () => {
   const sim = await start();
   const eve = sim.asUser("eve");
-  await eve.call.open({ account: "savings" });
-  await eve.call.transfer({ from: "savings", to: "ann", amount: 1n });
-  assert.deepEqual(await eve.query.accounts(), { savings: { available: WELCOME_CENTS - 1n, held: 0n } });
+  await eve.call.open({ account: "@eve" });
+  await eve.call.transfer({ from: "@eve", to: "ann", amount: 1n });
+  assert.deepEqual(await eve.query.accounts(), { "@eve": { available: WELCOME_CENTS - 1n, held: 0n } });
   const forbidden = { code: Refusal.FORBIDDEN };
-  await assert.rejects(eve.call.transfer({ from: "ann", to: "savings", amount: 1n }), forbidden);
-  await assert.rejects(eve.call.deposit({ account: "savings", amount: 1n }), forbidden);
+  await assert.rejects(eve.call.transfer({ from: "ann", to: "@eve", amount: 1n }), forbidden);
+  await assert.rejects(eve.call.deposit({ account: "@eve", amount: 1n }), forbidden);
   await assert.rejects(eve.query.statement({ account: "ann" }), forbidden);
 });
 
