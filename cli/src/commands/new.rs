@@ -250,6 +250,16 @@ mod tests {
     }
 
     #[test]
+    fn ledger_has_its_web_page_in_both_languages() {
+        let ledger = TEMPLATES.iter().find(|it| it.name == "ledger").expect("it exists");
+        let (rust, typescript) = (crate_files(ledger, "bank"), typescript::files("ledger", "bank"));
+        for (files, manifest) in [(rust, "Cargo.toml"), (typescript, "package.json")] {
+            assert!(files.contains_key("web/index.html") && files.contains_key("web/src/main.ts"));
+            assert!(files[manifest].contains("\"web/src/client.ts\""), "{}", files[manifest]);
+        }
+    }
+
+    #[test]
     fn no_placeholder_or_name_of_the_template_is_left() {
         for template in TEMPLATES {
             for (path, text) in template.files {

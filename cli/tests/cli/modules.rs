@@ -305,3 +305,30 @@ fn kernel_kills_the_compiler_first_if_memory_runs_out() {
     written.unwrap();
     assert_eq!(score.unwrap().trim(), "1000");
 }
+
+#[test]
+fn program_controls_simulations_line_by_line() {
+    let steps = [
+        (r#"{"sim":1,"step":"start","time":5}"#, r#"{"ok":null,"time":50"#),
+        (r#"{"sim":2,"step":"start"}"#, r#"{"ok":null"#),
+        (r#"{"sim":1,"step":"call","payload":"{\"add\":5}"}"#, r#"{"ok":"5""#),
+        (r#"{"sim":2,"step":"query","payload":"null"}"#, r#"{"ok":"0""#),
+        (r#"{"sim":1,"step":"call","payload":"{"}"#, r#"{"error":{"code":4294901761"#),
+        (r#"{"sim":1,"step":"stop"}"#, r#"{"ok":null"#),
+        (r#"{"sim":1,"step":"data"}"#, r#"{"problem":"simulation 1 is not running""#),
+        ("nonsense", r#"{"problem":"invalid step"#),
+    ];
+    let input = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&input, steps.map(|(step, _)| step).join("\n")).unwrap();
+    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/counter-c.wasm");
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        .args(["module", "run", module, "--interactive"])
+        .stdin(input.reopen().unwrap())
+        .output()
+        .unwrap();
+    let answers = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success() && answers.lines().count() == steps.len(), "{answers}");
+    for (answer, (step, expected)) in answers.lines().zip(steps) {
+        assert!(answer.starts_with(expected), "{step}: {answer}");
+    }
+}

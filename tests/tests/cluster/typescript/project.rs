@@ -1,0 +1,104 @@
+//! Projects in TypeScript, in temporary directories.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use quorate_tests::{Profile, quorate_binary};
+use tempfile::TempDir;
+
+use super::guest_js;
+use crate::interop::environment::Environment;
+
+/// Returns the installed packages of `guest-js/package.json`. Without Node.js, skips the test.
+pub(super) fn node_modules() -> Option<PathBuf> {
+    Some(Environment::install(install, "TypeScript")?.file("node_modules"))
+}
+
+fn install() -> anyhow::Result<Environment> {
+    let manifest = fs::read(guest_js().join("package.json"))?;
+    let manifest: serde_json::Value = serde_json::from_slice(&manifest)?;
+    let packages = manifest["devDependencies"].as_object().unwrap().iter();
+    let packages = packages.map(|(name, version)| format!("{name}@{}", version.as_str().unwrap()));
+    let packages = packages.collect::<Vec<_>>().join(" ");
+    let name = format!("node-guest-js-{:.8}", blake3::hash(packages.as_bytes()).to_hex());
+    Environment::node_with(&name, "require('esbuild')", &packages)
+}
+
+/// Returns the exit code, and standard output followed by standard error.
+pub(super) fn run(command: &mut Command) -> (Option<i32>, String) {
+    let output = command.output().unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.code(), text)
+}
+
+#[track_caller]
+pub(super) fn succeeded(command: &mut Command) -> String {
+    let (code, text) = run(command);
+    assert_eq!(code, Some(0), "{command:?}\n{text}");
+    text
+}
+
+pub(super) struct Project {
+    directory: TempDir,
+}
+
+impl Project {
+    /// Runs `quorate new`. The module is called `counter`.
+    pub(super) fn without_packages(template: &str) -> Self {
+        let project = Self { directory: tempfile::tempdir().unwrap() };
+        let new = ["new", ".", "--language", "ts", "--name", "counter", "--template", template];
+        succeeded(&mut project.quorate(&new));
+        project
+    }
+
+    pub(super) fn counter() -> Option<Self> {
+        Self::without_packages("counter").with_packages()
+    }
+
+    pub(super) fn copy_of_guest_js() -> Option<Self> {
+        let project = Self { directory: tempfile::tempdir().unwrap() };
+        let entries = fs::read_dir(guest_js()).unwrap().map(|entry| entry.unwrap().path());
+        let sources = entries.filter(|it| !it.ends_with("node_modules") && !it.ends_with("target"));
+        succeeded(Command::new("cp").arg("-R").args(sources).arg(project.directory.path()));
+        project.with_packages()
+    }
+
+    fn with_packages(self) -> Option<Self> {
+        symlink(node_modules()?, self.path("node_modules")).unwrap();
+        Some(self)
+    }
+
+    pub(super) fn path(&self, file: &str) -> PathBuf {
+        self.directory.path().join(file)
+    }
+
+    /// Replaces the module. Removes the tests, which would have type errors.
+    pub(super) fn set_module(&self, source: &str) {
+        let _ = fs::remove_dir_all(self.path("tests"));
+        fs::write(self.path("src/module.ts"), source).unwrap();
+    }
+
+    pub(super) fn command(&self, program: impl AsRef<Path>) -> Command {
+        let mut command = Command::new(program.as_ref());
+        command.current_dir(&self.directory);
+        command
+    }
+
+    pub(super) fn tool(&self, name: &str) -> Command {
+        self.command(self.path("node_modules/.bin").join(name))
+    }
+
+    pub(super) fn quorate(&self, arguments: &[&str]) -> Command {
+        let mut quorate = self.command(quorate_binary(Profile::current()).unwrap());
+        quorate.args(arguments);
+        quorate
+    }
+
+    /// Returns the path of the module.
+    pub(super) fn build(&self) -> String {
+        succeeded(&mut self.quorate(&["module", "build"]));
+        self.path("target/counter.wasm").display().to_string()
+    }
+}

@@ -1,0 +1,186 @@
+//! `quorate new`, `module build`, `module test` and `dev --watch`, as an author uses them.
+
+use std::ffi::OsString;
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::{Child, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
+use std::{env, fs, io, thread};
+
+use quorate_tests::{Profile, free_ports, quorate_binary};
+
+use super::guest_js;
+use super::project::{Project, node_modules, run, succeeded};
+
+/// Line 5 throws if `text` is empty.
+const ECHO: &str = r#"import { command, defineModule, t } from "quorate";
+
+function shout(text: string): string {
+  console.log("shouting");
+  if (text === "") throw new RangeError("nothing to shout");
+  return `${text}!`;
+}
+
+export default defineModule({
+  commands: { shout: command({ args: t.string(), returns: t.string(), handler: (_, text) => shout(text) }) },
+});
+"#;
+
+#[test]
+fn failed_build_names_its_cause() {
+    let Some(project) = Project::counter() else { return };
+    for (line, expected) in [
+        (r#"const count: number = "one";"#, "src/module.ts(12,7): error TS2322"),
+        (r#"import "node:fs";"#, r#"a module cannot import "node:fs""#),
+        (
+            r#"shout("");"#,
+            "src/module.ts:5: RangeError: nothing to shout; called from src/module.ts:12",
+        ),
+        ("console.log(Date.now());", "src/module.ts:12: the time exists only in a command"),
+    ] {
+        project.set_module(&format!("{ECHO}{line}\n"));
+        let (code, text) = run(&mut project.quorate(&["module", "build"]));
+        assert!(text.contains(expected) && text.contains("error[build-failed]"), "{text}");
+        assert_eq!(code, Some(1));
+        assert!(!project.path("target/counter.wasm").exists());
+    }
+    fs::write(project.path("package.json"), r#"{"name":"@mine/counter"}"#).unwrap();
+    let (code, text) = run(&mut project.quorate(&["module", "build"]));
+    assert!(code == Some(2) && text.contains(r#"package.json: "name""#), "{text}");
+}
+
+#[test]
+fn missing_tool_or_template_is_named() {
+    let project = Project::without_packages("counter");
+    let (_, text) = run(project.quorate(&["module", "build"]).env("PATH", "/nowhere"));
+    assert!(
+        text.contains("error[toolchain-missing]") && text.contains("install Node.js"),
+        "{text}"
+    );
+
+    let (code, text) =
+        run(&mut project.quorate(&["new", "a", "--language", "ts", "--template", "kv"]));
+    assert!(code == Some(2) && text.contains("no template kv in TypeScript"), "{text}");
+    assert!(!project.path("a").exists());
+
+    if node_modules().is_some() {
+        let (_, text) = run(project.quorate(&["module", "test"]).env_remove("NODE_PATH"));
+        assert!(
+            text.contains("error[toolchain-missing]") && text.contains("npm install"),
+            "{text}"
+        );
+    }
+}
+
+/// Returns a `PATH` with `quorate` in `directory`, and without Rust.
+fn path_without_rust(directory: &Path) -> OsString {
+    let path = env::var_os("PATH").unwrap();
+    for program in ["node", "npm", "sh", "env"] {
+        let found = env::split_paths(&path).map(|it| it.join(program)).find(|it| it.exists());
+        symlink(found.unwrap(), directory.join(program)).unwrap();
+    }
+    symlink(quorate_binary(Profile::current()).unwrap(), directory.join("quorate")).unwrap();
+    directory.into()
+}
+
+#[test]
+#[ignore = "soak"]
+fn templates_pass_their_tests_without_rust() {
+    if node_modules().is_none() {
+        return;
+    }
+    let programs = tempfile::tempdir().unwrap();
+    let path = path_without_rust(programs.path());
+    for template in fs::read_dir(guest_js().join("templates")).unwrap() {
+        let template = template.unwrap().file_name().into_string().unwrap();
+        if template == "common" {
+            continue;
+        }
+        let project = Project::without_packages(&template);
+        for step in ["install", "test"] {
+            succeeded(project.command("npm").arg(step).env("PATH", &path).env_remove("CARGO"));
+        }
+        let failing =
+            "import { test } from 'node:test';\ntest('wrong', () => { throw new Error(); });";
+        fs::write(project.path("tests/wrong.test.ts"), failing).unwrap();
+        let (code, text) = run(&mut project.quorate(&["module", "test"]));
+        assert!(code == Some(1) && text.contains("tests/wrong.test.ts:2"), "{text}");
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn builds_in_two_directories_are_equal() {
+    let (Some(first), Some(second)) = (Project::counter(), Project::counter()) else { return };
+    let module = first.build();
+    assert!(fs::read(&module).unwrap() == fs::read(second.build()).unwrap());
+
+    let inspected = succeeded(&mut first.quorate(&["module", "inspect", &module]));
+    assert!(inspected.contains("QuickJS-ng 0."), "{inspected}");
+    assert!(!inspected.contains("build_") && !inspected.contains("_user_"), "{inspected}");
+    let client = succeeded(&mut first.quorate(&["generate", "ts", "--module", &module]));
+    assert!(client.contains("add("), "{client}");
+}
+
+/// A running `quorate dev --watch`, with the lines of its output.
+struct Watch(Child, Receiver<String>);
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        // Fails if the process has ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+impl Watch {
+    fn start(project: &Project, port: &str) -> Self {
+        let (output, input) = io::pipe().unwrap();
+        let mut dev = project.quorate(&["dev", "--watch", "--client-port", port]);
+        dev.env("TMPDIR", project.path("")).stdin(Stdio::null());
+        let child = dev.stdout(input.try_clone().unwrap()).stderr(input).spawn().unwrap();
+        let (sender, lines) = channel();
+        let mut output = BufReader::new(output).lines().map_while(Result::ok);
+        thread::spawn(move || output.try_for_each(|line| sender.send(line)));
+        Self(child, lines)
+    }
+
+    #[track_caller]
+    fn wait_for(&self, text: &str) {
+        let mut output = String::new();
+        while !output.contains(text) {
+            let line = self.1.recv_timeout(Duration::from_secs(600));
+            output += &(line.unwrap_or_else(|_| panic!("no `{text}` in:\n{output}")) + "\n");
+        }
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn saved_file_is_built_and_deployed() {
+    let Some(project) = Project::counter() else { return };
+    let manifest = r#"{"name":"echo","version":"0.1.0","type":"module","quorate":{"clients":["web/echo.ts"]}}"#;
+    fs::write(project.path("package.json"), manifest).unwrap();
+    project.set_module(&ECHO.replace("text: string", "text: number"));
+    let port = free_ports().to_string();
+    let watch = Watch::start(&project, &port);
+    let endpoint = format!("tcp://127.0.0.1:{port}");
+    let call = |json| {
+        run(&mut project.quorate(&["call", json, "--endpoints", &endpoint, "--timeout", "60s"])).1
+    };
+    watch.wait_for("not deployed");
+
+    project.set_module(ECHO);
+    watch.wait_for("ready\n");
+    assert!(fs::read_to_string(project.path("web/echo.ts")).unwrap().contains("shout("));
+    assert_eq!(call(r#"{"shout":"a"}"#).trim(), r#""a!""#);
+    watch.wait_for("info: shouting");
+    assert!(call(r#"{"shout":""}"#).contains("panicked"));
+    watch.wait_for("panicked at src/module.ts:5: RangeError: nothing to shout");
+
+    project.set_module(&ECHO.replace("}!", "}!!"));
+    watch.wait_for("built and deployed echo");
+    assert_eq!(call(r#"{"shout":"a"}"#).trim(), r#""a!!""#);
+}
