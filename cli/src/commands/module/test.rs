@@ -15,7 +15,7 @@ use crate::typescript::{self, BuildScript, NODE, node_error};
 
 pub(crate) const HELP: &str = "\
 `npm test` runs this command. It builds the module, and runs tests/*.test.ts with `node --test`.
-For tests of upgrades, each file ./tests/modules/*.ts becomes a module in ./target/tests/.
+For tests of upgrades, each file in tests/modules becomes a module in target/tests.
 For a module in Rust, use `cargo test`.
 
 Examples:
