@@ -1,0 +1,32 @@
+// Mistakes in top-level code end the build.
+
+import assert from "node:assert/strict";
+import { rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { join, resolve } from "node:path";
+import { test } from "node:test";
+import { quorate } from "./cli.ts";
+
+const project = resolve("target/declarations/mistakes");
+
+test("a mistake in top-level code ends the build, and is named", () => {
+  rmSync(project, { recursive: true, force: true });
+  quorate("new", project, "--language", "ts");
+  symlinkSync(resolve("node_modules"), join(project, "node_modules"));
+  rmSync(join(project, "tests"), { recursive: true });
+  const cases: [string, RegExp][] = [
+    ["Date.now();", /only in handlers|top-level/],
+    [
+      'q.set("a-by-b", q.t.u8()); q.table("a", q.t.u8(), q.t.u8()).index("byB", q.t.u8(), (b) => b);',
+      /have the name a-by-b/,
+    ],
+    ['for (const name of "ab") q.defineError(name, { code: 1, message: "" });', /two errors have the code 1/],
+    ["q.requests(q.t.u8()); q.requests(q.t.string());", /give each the option `variant`/],
+  ];
+  for (const [code, message] of cases) {
+    writeFileSync(
+      join(project, "src/module.ts"),
+      `import * as q from "quorate"; ${code} export default q.defineModule({});`,
+    );
+    assert.throws(() => quorate("module", "build", project), message);
+  }
+});
