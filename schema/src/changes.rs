@@ -16,6 +16,7 @@ use serde_json::Value;
 use self::comparison::{Comparison, Problem, breaks};
 pub use self::trial::Converter;
 use self::trial::Trial;
+use crate::types::is_open_to_users;
 use crate::{Kind, Operation, Schema};
 
 /// Effect of a change on clients of the old module.
@@ -110,6 +111,15 @@ fn note(impact: Impact, text: impl Into<String>) -> Option<Problem> {
     Some(Problem { impact, text: text.into() })
 }
 
+/// Compares who may call the old and the new form of a command or query.
+fn access(schemas: [&Value; 2]) -> Option<Problem> {
+    match schemas.map(is_open_to_users) {
+        [true, false] => breaks("is no longer open to users"),
+        [false, true] => note(Impact::Safe, "is now open to users"),
+        _ => None,
+    }
+}
+
 /// The payloads that one version sends, and the other one must understand. The old version stands for
 /// its clients.
 struct Direction<'a> {
@@ -134,6 +144,7 @@ impl<'a> Direction<'a> {
             let trial = self.trial(kind, schemas[0]);
             let problem = self.judge(kind, self.comparison.problem(sent, received), &trial);
             changes.add(noun, "", worse(problem, self.untried(&trial, schemas, true)));
+            changes.add(noun, "", access(schemas));
             return Vec::new();
         }
         let mut pairs = Vec::new();
@@ -162,6 +173,7 @@ impl<'a> Direction<'a> {
             let renamed = note(Impact::Safe, format!("is an old name of `{}`", known.name));
             let renamed = renamed.filter(|_| known.name != variant.name);
             changes.add(noun, variant.name, problem.or(renamed));
+            changes.add(noun, variant.name, access(schemas));
             for alias in variant.variant.aliases.iter().filter(|it| !known.has_name(it)) {
                 let is_gone = breaks(format!("is no longer an old name of `{}`", known.name));
                 changes.add(noun, alias, is_gone.filter(|_| kind.is_sent_by_client()));
@@ -170,7 +182,9 @@ impl<'a> Direction<'a> {
         }
         for variant in received_variants.iter().filter(|_| kind.is_sent_by_client()) {
             if !pairs.iter().any(|(_, known)| known.name == variant.name) {
-                changes.add(noun, variant.name, note(Impact::Safe, "is new"));
+                let is_open = is_open_to_users(&variant.variant.schema);
+                let text = if is_open { "is new, and open to users" } else { "is new" };
+                changes.add(noun, variant.name, note(Impact::Safe, text));
             }
         }
         pairs

@@ -231,6 +231,18 @@ mod tests {
     }
 
     #[test]
+    fn command_named_live_keeps_its_name() {
+        let schema = schema(json!({ "enum": ["live"] }), json!({}));
+        for (language, command, query) in [
+            (Language::TypeScript, "  live(options?: Options)", "  live_(query: "),
+            (Language::Python, "def live(\n        self,\n        *,", "def live_("),
+        ] {
+            let client = schema.client(language, Precision::Loose).expect("it has a client");
+            assert!(client.contains(command) && client.contains(query), "{language:?}");
+        }
+    }
+
+    #[test]
     fn variants_with_a_tag_are_not_commands_of_their_own() {
         let variant = |name| {
             let properties = json!({ "kind": { "const": name } });

@@ -24,6 +24,7 @@ impl Schema {
         for (action, payload, body, results, kind, place) in [
             ("call", &self.command, "command", Some(&self.response), "response", RESULT),
             ("query", &self.query, "query", Some(&self.answer), "answer", RESULT),
+            ("live", &self.query, "query", Some(&self.answer), "answer", EVENT),
             ("stream", &self.command, "command", None, "request", EVENT),
         ] {
             let path = format!("/v1/{action}");
@@ -34,10 +35,20 @@ impl Schema {
                 whole["post"]["responses"]["422"] =
                     json!({ "$ref": "#/components/responses/Refusal" });
             }
-            let whole = whole.clone();
-            for operation in self.operations(payload) {
+            // A stream needs a session, which users cannot have.
+            let admit = |operation: &mut Value, schema: &Value| {
+                if action != "stream" && types::is_open_to_users(schema) {
+                    operation["post"]["security"] = json!([{}, { "token": [] }, { "user": [] }]);
+                }
+            };
+            let closed = whole.clone();
+            let operations = self.operations(payload);
+            admit(whole, &self.document[body]);
+            operations.iter().for_each(|operation| admit(whole, &operation.variant.schema));
+            for operation in operations {
                 let name = operation.name;
-                let mut named = whole.clone();
+                let mut named = closed.clone();
+                admit(&mut named, &operation.variant.schema);
                 if let Some(result) = results.and_then(|it| self.result_of(&operation, it)) {
                     set(&mut named, place, &result.variant.schema);
                 }
@@ -58,6 +69,7 @@ impl Schema {
                 document["paths"][format!("{path}/{}", path_segment(name))] = named;
             }
         }
+        combine_live_queries(&mut document["paths"]["/v1/live"]);
         let names = self.component_names();
         for (name, component) in &names {
             document["components"]["schemas"][component] = self.document["$defs"][name].clone();
@@ -115,6 +127,19 @@ impl Schema {
     }
 }
 
+/// Without a name in its path, a live stream has several queries, under names that the client chooses.
+fn combine_live_queries(live: &mut Value) {
+    let [query, answer] = [BODY, EVENT].map(|place| live.pointer(place).cloned());
+    let queries = json!({
+        "type": "object", "minProperties": 1, "maxProperties": 64, "additionalProperties": query,
+    });
+    let result = json!({
+        "type": "object", "properties": { "answer": answer, "problem": { "type": "object" } },
+    });
+    set(live, BODY, &queries);
+    set(live, EVENT, &json!({ "type": "object", "additionalProperties": result }));
+}
+
 /// Returns a name with the few characters that OpenAPI allows.
 fn component(name: &str) -> String {
     name.replace(|char: char| !char.is_ascii_alphanumeric() && !"._-".contains(char), "_")
@@ -166,6 +191,29 @@ mod tests {
         assert!(post("/v1/stream")["responses"]["200"]["headers"]["Quorate-Session"].is_object());
         assert!(post("/v1/ack")["requestBody"].is_object());
         assert!(post("/v1/query/totals")["requestBody"].is_null());
+    }
+
+    #[test]
+    fn live_routes_have_the_types_of_queries_and_only_open_routes_take_users() {
+        let calls = json!({ "oneOf": [{ "const": "mine", "x-users": true }, { "const": "all" }] });
+        let schema = json!({
+            "name": "bank", "version": "1.0.0", "command": calls, "response": null,
+            "query": calls, "answer": true, "request": null,
+            "results": { "query": { "mine": { "type": "string" } } },
+        });
+        let document = Schema::parse(schema.to_string().as_bytes()).expect("it is valid").openapi();
+        let at = |path: &str, place| document["paths"][path].pointer(place).expect("it exists");
+        assert_eq!(at("/v1/live/mine", EVENT)["type"], "string");
+        assert_eq!(at("/v1/live", BODY)["additionalProperties"], calls);
+        assert_eq!(at("/v1/live", EVENT)["additionalProperties"]["properties"]["answer"], true);
+        let paths = document["paths"].as_object().expect("it has paths").iter();
+        let open = paths.filter(|(_, path)| path["post"]["security"][2]["user"].is_array());
+        let mut open: Vec<&str> = open.map(|(path, _)| path.as_str()).collect();
+        open.sort_unstable();
+        assert_eq!(
+            open.join(" "),
+            "/v1/call /v1/call/mine /v1/live /v1/live/mine /v1/query /v1/query/mine"
+        );
     }
 
     #[test]

@@ -157,6 +157,11 @@ pub(crate) fn parse(schema: &Value) -> Type {
     if parts.len() == 1 { parts.remove(0) } else { Type::All(parts) }
 }
 
+/// Returns true if the JSON Schema of a command or query says that users may call it.
+pub(crate) fn is_open_to_users(schema: &Value) -> bool {
+    schema["x-users"] == true
+}
+
 /// Returns the name in a reference, which is a JSON pointer in a URI.
 pub(crate) fn referred(reference: &str) -> String {
     let mut rest = reference.rsplit('/').next().unwrap_or_default().as_bytes();

@@ -376,3 +376,19 @@ fn errors_keep_their_names_codes_and_fields() {
         assert_eq!(between_schemas(&module("low", 1, "left"), &new).concat(), expected);
     }
 }
+
+#[test]
+fn closing_a_function_breaks_users_and_opening_one_is_shown() {
+    let named = |is_open: bool| json!({ "oneOf": [{ "const": "a", "x-users": is_open }] });
+    let unnamed = |is_open: bool| json!({ "type": "string", "x-users": is_open });
+    let two = json!({ "oneOf": [{ "const": "a" }, { "const": "b", "x-users": true }] });
+    for (old, new, expected) in [
+        (named(true), named(true), ""),
+        (named(true), named(false), "breaks command a is no longer open to users"),
+        (named(false), named(true), "safe command a is now open to users"),
+        (named(false), two, "safe command b is new, and open to users"),
+        (unnamed(true), unnamed(false), "breaks command is no longer open to users"),
+    ] {
+        assert_eq!(changes(true, &old, &new).concat(), expected);
+    }
+}

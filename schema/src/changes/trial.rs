@@ -156,6 +156,7 @@ impl Schema {
             match schema {
                 Value::Object(fields) => {
                     fields.retain(|key, value| key != "description" || !value.is_string());
+                    fields.retain(|key, value| key != "x-users" || *value != true);
                     references
                         .extend(fields.get("$ref").and_then(Value::as_str).map(types::referred));
                     fields.values_mut().for_each(|value| strip(value, references));

@@ -58,24 +58,33 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
             name: "run".to_owned(),
             description: Some("Runs a command.".to_owned()),
             parameters: vec![format!("command: {command}"), "*".to_owned(), KEY.to_owned()],
-            call: "self._call(\"\", command, None, idempotency_key)".to_owned(),
+            function: "_call",
+            arguments: "\"\", command, None, idempotency_key".to_owned(),
             result: types.inline(&schema.response, "Response"),
         });
     }
-    let mut queries = None;
+    // A member would hide a type of the same name.
+    let mut taken = members.clone();
+    taken.0.extend(types.names.values().cloned());
+    let live = taken.add("live".to_owned());
+    let (mut queries, mut only_live) = (None, None);
     if schema.queries().is_empty() {
         let result = types.inline(&schema.answer, "Answer");
         let (parameters, argument) = match schema.resolve(&schema.query) {
             Type::Null => (Vec::new(), "None"),
             _ => (vec![format!("query: {}", types.inline(&schema.query, "Query"))], "query"),
         };
-        methods.push(Method {
+        let query = Method {
             name: "query".to_owned(),
             description: Some("Answers a query.".to_owned()),
             parameters,
-            call: format!("self._ask(\"\", {argument}, None)"),
+            function: "_ask",
+            arguments: format!("\"\", {argument}, None"),
             result,
-        });
+        };
+        let description = Some("Answers a query now, and whenever the answer changes.".to_owned());
+        only_live = Some(Method { name: live.clone(), description, ..query.live() });
+        methods.push(query);
     } else {
         let name = types.add_name(&format!("{class}Queries"));
         queries = Some((name, types.methods(Kind::Query, &mut Scope::default())));
@@ -95,16 +104,29 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
         let (command, request) = (quoted(&command), quoted(&request));
         let description = docstring(&description, "    ");
         let _ = write!(file, "\n\nclass {class}({base}[{command}, {request}]):\n{description}");
-        file.extend(methods.iter().map(|method| method.text(is_async)));
-        if let Some((queries_class, queries)) = &queries {
-            let name = name(queries_class);
+        file.extend(methods.iter().chain(&only_live).map(|method| method.text(is_async)));
+        let Some((queries_class, queries)) = &queries else { continue };
+        let live_queries: Vec<Method> = queries.iter().map(Method::live).collect();
+        let queries_class = name(queries_class);
+        let live_class = types.add_name(&format!("{class}LiveQueries"));
+        let groups = [
+            ("query", "queries", queries_class, "_ask", queries),
+            (&live, "live queries", live_class, LIVE, &live_queries),
+        ];
+        for (member, what, name, ..) in &groups {
             let _ = write!(
                 file,
-                "\n    @{PROPERTY}\n    def query(self) -> {name}:\n        \"\"\"The queries.\"\"\"\n        \
-                 return {name}(self)\n\n\nclass {name}:\n    \"\"\"The queries of `{class}`.\"\"\"\n\n    \
-                 def __init__(self, client: {class}) -> None:\n        self._ask = client._ask\n"
+                "\n    @{PROPERTY}\n    def {member}(self) -> {name}:\n        \"\"\"The {what}.\"\"\"\n        \
+                 return {name}(self)\n"
             );
-            file.extend(queries.iter().map(|method| method.text(is_async)));
+        }
+        for (_, what, name, function, methods) in groups {
+            let _ = write!(
+                file,
+                "\n\nclass {name}:\n    \"\"\"The {what} of `{class}`.\"\"\"\n\n    \
+                 def __init__(self, client: {class}) -> None:\n        self.{function} = client.{function}\n"
+            );
+            file.extend(methods.iter().map(|method| method.text(is_async)));
         }
     }
     let heading = docstring(&heading(schema, "py", precision), "");
@@ -136,19 +158,30 @@ fn runtime(schema: &Schema, precision: Precision, members: &mut Scope, code: &st
 /// The last parameter of a command.
 const KEY: &str = "idempotency_key: str | None = None";
 
+/// The method of the runtime for live queries.
+const LIVE: &str = "_live";
+
 /// The method for a command or query.
+#[derive(Clone)]
 struct Method {
     name: String,
     description: Option<String>,
     parameters: Vec<String>,
-    /// Expression that calls the runtime.
-    call: String,
+    /// The method of the runtime that this one calls.
+    function: &'static str,
+    arguments: String,
     result: String,
 }
 
 impl Method {
+    /// Returns the live form of a query.
+    fn live(&self) -> Self {
+        Self { function: LIVE, ..self.clone() }
+    }
+
     fn text(&self, is_async: bool) -> String {
-        let Self { name, description, parameters, call, result } = self;
+        let Self { name, description, parameters, function, arguments, result } = self;
+        let call = format!("self.{function}({arguments})");
         let (def, wait) = if is_async { ("async def", "await ") } else { ("def", "") };
         let parameters = match &parameters[..] {
             [] => "self".to_owned(),
@@ -158,6 +191,12 @@ impl Method {
         };
         let description =
             description.as_ref().map(|it| docstring(it, "        ")).unwrap_or_default();
+        if *function == LIVE {
+            let class = if is_async { "_AsyncLive" } else { "_Live" };
+            return format!(
+                "\n    def {name}({parameters}) -> {class}[{result}]:\n{description}        return {call}\n"
+            );
+        }
         let body = match result.as_str() {
             "None" => format!("{wait}{call}"),
             // The runtime returns `Any`.
@@ -380,7 +419,8 @@ impl<'a> Types<'a> {
                 name: members.add(variable(operation.name)),
                 description: operation.variant.description.clone(),
                 parameters,
-                call: format!("self.{function}(\"/{path}\", {content}, {returns}{key})"),
+                function,
+                arguments: format!("\"/{path}\", {content}, {returns}{key}"),
                 result,
             }
         };

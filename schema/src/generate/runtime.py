@@ -9,6 +9,7 @@ import http.client
 import io
 import json
 import os
+import random as _random
 import socket
 import ssl
 import time
@@ -35,6 +36,7 @@ from typing import (  # noqa: F401
 _Command = TypeVar("_Command")
 _Request = TypeVar("_Request")
 _Result = TypeVar("_Result")
+_Token = str | abc.Callable[[], str | abc.Awaitable[str]] | None
 
 #: A node that is silent for this time is dead, in seconds. Idle streams get a line every 5 s.
 SILENCE_MAX = 15.0
@@ -44,6 +46,7 @@ ADVICE = "; if the module has changed, run `quorate generate` again"
 #: Time limit for closing a session, in seconds.
 _CLOSE_TIME_MAX = 3.0
 _STREAM = "/v1/stream?ack=client"
+_LIVE = "/v1/live"
 _CONNECTION_ERRORS = (OSError, _builtins.EOFError, http.client.HTTPException)
 #: The types of the module, if lists in its JSON must become tuples.
 _SHAPES: dict[str, Any] = {}
@@ -74,13 +77,14 @@ class _Client:
     def __init__(
         self,
         *urls: str,
-        token: str | None = None,
+        token: _Token = None,
         timeout: float = 30.0,
         ca: str | os.PathLike[str] | None = None,
         server_name: str | None = None,
     ) -> None:
         """`urls` are the addresses of one or more nodes, such as "http://127.0.0.1:7450".
 
+        `token` is that of the client, or a function that returns the present token of a user.
         `timeout` is the time limit for a call and its retries, in seconds. For nodes with their
         own TLS, `ca` is the path of the cluster's `ca.crt`. `server_name` is the name in the
         certificate, if it lacks the host of the URL. Every node has the name "node".
@@ -143,6 +147,11 @@ class Quorate(_Client, Generic[_Command, _Request]):
         """Answers a query."""
         return _result(_exchange(self._link.query(path, content)), "answer" + path, returns)
 
+    def _live(self, path: str, content: object, returns: str | None) -> _Live[Any]:
+        """Answers a query now, and again whenever the answer changes."""
+        link = self._link.fork({})
+        return _Live(link, _live_results(_LiveQuery(link, path, content, returns)))
+
 
 class _AsyncQuorate(_Client, Generic[_Command, _Request]):
     """Calls a module through any node of its cluster, with asyncio."""
@@ -188,6 +197,11 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         text = await _async_exchange(self._link.query(path, content))
         return _result(text, "answer" + path, returns)
 
+    def _live(self, path: str, content: object, returns: str | None) -> _AsyncLive[Any]:
+        """Answers a query now, and again whenever the answer changes."""
+        query = _LiveQuery(self._link.fork({}), path, content, returns)
+        return _AsyncLive(_async_live_results(query))
+
 
 # The rules of the API, without input and output.
 
@@ -196,7 +210,7 @@ class _Link:
     """The nodes of a cluster, and a session with it."""
 
     def __init__(
-        self, urls: list[str], token: str | None, timeout: float, tls: _TlsContext | None
+        self, urls: list[str], token: _Token, timeout: float, tls: _TlsContext | None
     ) -> None:
         self.urls = urls
         self.token = token
@@ -293,19 +307,38 @@ class _Call:
         self.link = link
         self.path = path
         self.body = b"" if content is ABSENT else json.dumps(content).encode()
-        headers = {"Content-Type": "application/json", **headers}
-        if link.token is not None:
-            headers["Authorization"] = f"Bearer {link.token}"
-        self.headers = {name: value.strip() for name, value in headers.items() if value}
-        for name, value in self.headers.items():
-            if not all(char == "\t" or " " <= char <= "\xff" for char in value):
-                raise ValueError(f"the header {name} has a character that HTTP does not allow")
+        self.headers: dict[str, str] = {}
+        self._add_headers({"Content-Type": "application/json", **headers})
+        if isinstance(link.token, str):
+            self._add_headers({"Authorization": f"Bearer {link.token}"})
         self.node = link.node
         self.deadline = time.monotonic() + link.timeout
         self.applied = "no"
         self.is_repeated = True
         self._pause = 0.01
         self._unusable: set[str] = set()
+        self._may_renew = _builtins.callable(link.token)
+
+    def _add_headers(self, headers: dict[str, str]) -> None:
+        self.headers |= {name: value.strip() for name, value in headers.items() if value}
+        for name, value in self.headers.items():
+            if not all(char == "\t" or " " <= char <= "\xff" for char in value):
+                raise ValueError(f"the header {name} has a character that HTTP does not allow")
+
+    @contextlib.contextmanager
+    def asking_for_token(self) -> abc.Iterator[None]:
+        """An earlier attempt may have been applied, and the caller must learn that."""
+        try:
+            yield
+        except Exception as error:
+            message = f"the token function failed: {error!r}"
+            raise QuorateError("no-token", message, self.applied) from error
+
+    def authorize(self, token: object) -> None:
+        """Takes the result of the token function."""
+        if not isinstance(token, str) or not token:
+            raise ValueError("it has returned no token")
+        self._add_headers({"Authorization": f"Bearer {token}"})
 
     @property
     def url(self) -> str:
@@ -318,6 +351,9 @@ class _Call:
 
     def refused(self, status: int, body: bytes) -> float:
         """Reads an error of HTTP. Raises it, or returns the pause before the next attempt."""
+        if status == 401 and self._may_renew:
+            self._may_renew = False
+            return 0.0
         text = body.decode(errors="replace")
         try:
             problem = json.loads(text)
@@ -325,27 +361,21 @@ class _Call:
             problem = None
         # A proxy may answer with any body.
         if isinstance(problem, dict) and str(problem.get("type")).startswith("urn:quorate:"):
-            slug = problem["type"].removeprefix("urn:quorate:")
-            advice = ADVICE if slug.startswith(("invalid-payload", "unknown-")) else ""
-            message = f"{problem.get('title')}: {problem.get('detail')}{advice}"
-            applied = problem.get("applied")
-            is_refused = slug in ("application-error", "module-trapped", "key-used")
+            error = _error_of(problem)
+            slug, message, applied = error.type, str(error), error.applied
+            # Only the module's own errors have a code.
+            outcomes = ("application-error", "module-trapped", "key-used")
+            is_refused = slug in outcomes or error.code is not None
             # Only these are outcomes of the command. Others say nothing about earlier attempts.
             if applied == "yes" or (applied == "no" and is_refused):
-                code = problem.get("code")
-                if code not in _ERRORS:
-                    raise QuorateError(slug, message, applied, code)
-                named = _ERRORS[code](slug, message, applied, code)
-                # Old nodes send no fields.
-                fields = problem.get("fields", {})
-                named.fields = _decode(fields, _SHAPES.get(f"error/{code}", "any"))
-                raise named
+                raise error
             had_no_effect = applied == "no" or problem.get("attempt") == "not-applied"
         else:
             slug, message, had_no_effect = "http", f"status {status}: {text}", False
         if not had_no_effect:
             self.applied = "unknown"
-        if status not in (502, 503, 504):
+        # With 429, the node may not have noticed yet that the last stream is closed.
+        if status not in (502, 503, 504) and (status, self.path) != (429, _LIVE):
             raise QuorateError(slug, message, self.applied)
         return self._next(message)
 
@@ -369,32 +399,125 @@ class _Call:
         self._pause = min(2 * self._pause, 1.0)
         self.node += 1
         self.link.node = self.node
-        if self.path == _STREAM and self.link.is_closed:
+        if self.path in (_STREAM, _LIVE) and self.link.is_closed:
             raise QuorateError("aborted", "the session is closed", self.applied)
         if not self.is_repeated or time.monotonic() + self._pause >= self.deadline:
             raise QuorateError("timeout", reason, self.applied)
-        return self._pause
+        return self._pause * _random.uniform(0.5, 1.0)
 
 
-class _EventParser:
-    """Reads server-sent events."""
+def _error_of(problem: dict[str, Any]) -> QuorateError:
+    """Returns the error for a problem of a node, with the class of the module's error."""
+    slug = str(problem.get("type")).removeprefix("urn:quorate:")
+    advice = ADVICE if slug.startswith(("invalid-payload", "unknown-")) else ""
+    message = f"{problem.get('title')}: {problem.get('detail')}{advice}"
+    applied, code = problem.get("applied", "unknown"), problem.get("code")
+    if code not in _ERRORS:
+        return QuorateError(slug, message, applied, code)
+    named = _ERRORS[code](slug, message, applied, code)
+    # Old nodes send no fields.
+    named.fields = _decode(problem.get("fields", {}), _SHAPES.get(f"error/{code}", "any"))
+    return cast("QuorateError", named)
 
-    def __init__(self) -> None:
+
+class _LiveQuery:
+    """A live query, through one stream after the other. A result is an answer or an error."""
+
+    def __init__(self, link: _Link, path: str, content: object, returns: str | None) -> None:
+        self.link = link
+        name = urllib.parse.unquote(path[1:])
+        self._query = content if not path else name if content is ABSENT else {name: content}
+        self._kind = "answer" + path
+        self._returns = returns
+        #: The newest event, which a new stream may repeat, and its log index.
+        self._data = b""
+        self._index = 0
+        #: Numbers of streams in a row that were short, and that began with older data.
+        self._short = 0
+        self._older = 0
+        self._began = 0.0
+        #: Time at which the wait for a first answer becomes an error. `None` after this answer.
+        self._deadline: float | None = None
+
+    def call(self) -> _Call:
+        self._began = time.monotonic()
+        self._deadline = self._deadline or self._began + self.link.timeout
+        if self._began > self._deadline:
+            raise QuorateError("timeout", "the nodes accept the query, but send no answer", "no")
+        return _Call(self.link, _LIVE, {"q": self._query}, {})
+
+    def results(self, event: dict[bytes, bytes]) -> list[Any]:
+        """Returns the new result in an event, if it has one. Raises if the stream must end."""
+        if not event:
+            # Comments do not replace the first answer.
+            if self._deadline and time.monotonic() > min(self._deadline, self._began + SILENCE_MAX):
+                raise _builtins.EOFError
+            return []
+        data = event[b"data"]
+        if event.get(b"event") == b"end":
+            problem = _parse(data)
+            if problem["status"] != 401 and problem["status"] < 500:
+                raise _error_of(problem)
+            raise _builtins.EOFError
+        if b"event" in event:
+            return []
+        if int(event[b"id"]) < self._index:
+            self._older += 1
+            if self._older < len(self.link.urls):
+                raise _builtins.EOFError
+            message = "the nodes have older data than before; the cluster may have been restored"
+            raise QuorateError("older-data", message, "no")
+        self._index, self._older, self._deadline = int(event[b"id"]), 0, None
+        if data == self._data:
+            return []
+        self._data = data
+        result = _parse(data)["q"]
+        if "problem" in result:
+            return [_error_of(result["problem"])]
+        return [_typed(result["answer"], self._kind, self._returns)]
+
+    def unreachable(self, error: QuorateError) -> QuorateError:
+        """Raises the error of a call, unless a later call may succeed."""
+        if error.type != "timeout":
+            raise error
+        # The next answer is news after this error, even if it has not changed.
+        self._data, self._deadline = b"", None
+        return error
+
+    def ended(self) -> float:
+        """Returns the backoff. It is random, because all clients of a node lose it together."""
+        self.link.node += 1
+        self._short = min(self._short + 1, 4) if time.monotonic() - self._began < 1 else 0
+        return _random.uniform(0.0, min(0.5 * 2.0**self._short, 5.0))
+
+
+def _request_of(event: dict[bytes, bytes]) -> list[tuple[str, Any]]:
+    """Returns the id and the request in the event of a session."""
+    if event.get(b"event") == b"error":
+        raise QuorateError("no-json", event[b"data"].decode(), "unknown")
+    return [(event[b"id"].decode(), _result(event[b"data"], "request", None))] if event else []
+
+
+class _EventParser(Generic[_Result]):
+    """Reads server-sent events. `read` returns the values in an event. A comment has no fields."""
+
+    def __init__(self, read: abc.Callable[[dict[bytes, bytes]], list[_Result]]) -> None:
+        self._read = read
         self._rest = b""
         self._fields: dict[bytes, bytes] = {}
 
-    def feed(self, chunk: bytes) -> abc.Iterator[tuple[str, Any]]:
-        """Returns the id and the value of each event that is complete now."""
+    def feed(self, chunk: bytes) -> abc.Iterator[_Result]:
+        """Returns the values of each event that is complete now."""
         *lines, self._rest = (self._rest + chunk).split(b"\n")
         for line in lines:
             name, _, value = line.rstrip(b"\r").partition(b": ")
-            if name:
+            if name and name != b":":
                 self._fields[name] = self._fields.get(name, b"") + value
+            elif line.startswith(b":"):
+                yield from self._read({})
             elif b"data" in self._fields:
                 fields, self._fields = self._fields, {}
-                if fields.get(b"event") == b"error":
-                    raise QuorateError("no-json", fields[b"data"].decode(), "unknown")
-                yield fields[b"id"].decode(), _result(fields[b"data"], "request", None)
+                yield from self._read(fields)
 
 
 class _TlsContext(ssl.SSLContext):
@@ -417,13 +540,21 @@ class _TlsContext(ssl.SSLContext):
         return super().wrap_socket(*args, **kwargs)
 
 
-def _result(text: bytes, kind: str, returns: str | None) -> Any:
-    """`kind` may end with the path of a command or query, which can have a result of its own."""
-    shape = _SHAPES.get(kind) or _SHAPES.get(kind.partition("/")[0], "any")
+def _parse(text: bytes) -> Any:
     try:
-        result = _decode(json.loads(text), shape)
+        return json.loads(text)
     except ValueError:
         raise QuorateError("http", f"the response is not JSON: {text!r}", "unknown") from None
+
+
+def _result(text: bytes, kind: str, returns: str | None) -> Any:
+    return _typed(_parse(text), kind, returns)
+
+
+def _typed(value: Any, kind: str, returns: str | None) -> Any:
+    """`kind` may end with the path of a command or query, which can have a result of its own."""
+    shape = _SHAPES.get(kind) or _SHAPES.get(kind.partition("/")[0], "any")
+    result = _decode(value, shape)
     if returns is None:
         return result
     if result == returns:
@@ -501,9 +632,12 @@ def _given(fields: dict[str, Any], nullable: abc.Container[str] = ()) -> dict[st
 
 def _send(call: _Call, read: abc.Callable[[http.client.HTTPResponse], _Result]) -> _Result:
     while True:
+        if _builtins.callable(call.link.token):
+            with call.asking_for_token():
+                call.authorize(call.link.token())
         request = urllib.request.Request(call.url + call.path, call.body, call.headers)
         # The limit also holds for each read of a stream.
-        limit = SILENCE_MAX if call.path == _STREAM else call.time_limit
+        limit = SILENCE_MAX if call.path in (_STREAM, _LIVE) else call.time_limit
         try:
             try:
                 return read(urllib.request.urlopen(request, timeout=limit, context=call.link.tls))
@@ -525,6 +659,17 @@ def _exchange(call: _Call) -> bytes:
     return _send(call, read)
 
 
+@contextlib.contextmanager
+def _stream(call: _Call) -> abc.Iterator[http.client.HTTPResponse]:
+    with (
+        _send(call, lambda response: response) as response,
+        # Shutting down this copy wakes a thread that reads the response.
+        socket.fromfd(response.fileno(), socket.AF_INET, socket.SOCK_STREAM) as twin,
+    ):
+        call.link.disconnect = functools.partial(twin.shutdown, socket.SHUT_RDWR)
+        yield response
+
+
 def _requests(
     link: _Link, command: object, *, owns_session: bool
 ) -> abc.Generator[Any, None, None]:
@@ -532,17 +677,12 @@ def _requests(
     try:
         while not link.is_closed:
             call, before = link.stream(last), last
-            with (
-                _send(call, lambda response: response) as response,
-                # Shutting down this copy wakes a thread that reads the response.
-                socket.fromfd(response.fileno(), socket.AF_INET, socket.SOCK_STREAM) as twin,
-            ):
-                link.disconnect = functools.partial(twin.shutdown, socket.SHUT_RDWR)
+            with _stream(call) as response:
                 link.connected(response.headers["Quorate-Session"])
                 if command is not None and not link.is_closed:
                     _exchange(link.command("", command, None))
                     command = None
-                for last, request in _events(link, response):
+                for last, request in _events(link, response, _EventParser(_request_of)):
                     yield request
                     try:
                         _exchange(link.acknowledgement(call, last))
@@ -560,9 +700,23 @@ def _requests(
             _close_quietly(link)
 
 
-def _events(link: _Link, response: http.client.HTTPResponse) -> abc.Iterator[tuple[str, Any]]:
+def _live_results(query: _LiveQuery) -> abc.Generator[Any, None, None]:
+    link = query.link
+    while not link.is_closed:
+        try:
+            with _stream(query.call()) as response:
+                yield from _events(link, response, _EventParser(query.results))
+        except QuorateError as error:
+            if not link.is_closed:
+                yield query.unreachable(error)
+        else:
+            time.sleep(0 if link.is_closed else query.ended())
+
+
+def _events(
+    link: _Link, response: http.client.HTTPResponse, parser: _EventParser[_Result]
+) -> abc.Iterator[_Result]:
     """Reads events, until the connection breaks."""
-    parser = _EventParser()
     with contextlib.suppress(*_CONNECTION_ERRORS):
         while not link.is_closed and (chunk := response.read1(1 << 16)):
             for event in parser.feed(chunk):
@@ -590,6 +744,16 @@ class _Requests(Generic[_Request]):
         # Fails if another thread runs the generator. That thread then ends it.
         with contextlib.suppress(ValueError):
             self._generator.close()
+
+
+class _Live(_Requests[_Result]):
+    """The answers of a live query. After a refusal or a `timeout`, another loop can go on."""
+
+    def __next__(self) -> _Result:
+        result = super().__next__()
+        if isinstance(result, QuorateError):
+            raise result
+        return result
 
 
 def _close(link: _Link) -> None:
@@ -621,6 +785,8 @@ class _AsyncResponse:
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
+        # Python closes the connection when it collects the writer.
+        self._writer = writer
         self.close = writer.transport.abort
         self.status = 0
         self.headers = http.client.HTTPMessage()
@@ -682,6 +848,11 @@ async def _async_send(
     call: _Call, read: abc.Callable[[_AsyncResponse], abc.Awaitable[_Result]]
 ) -> _Result:
     while True:
+        if _builtins.callable(call.link.token):
+            with call.asking_for_token():
+                async with asyncio.timeout(call.time_limit):
+                    token = call.link.token()
+                    call.authorize(await token if isinstance(token, abc.Awaitable) else token)
         try:
             async with asyncio.timeout(call.time_limit):
                 response = await _AsyncResponse.to(call)
@@ -715,9 +886,7 @@ async def _async_requests(
                 if command is not None and not link.is_closed:
                     await _async_exchange(link.command("", command, None))
                     command = None
-                events = _AsyncEvents(link, response)
-                while event := await events.next():
-                    last, request = event
+                async for last, request in _AsyncEvents(link, response, _EventParser(_request_of)):
                     yield request
                     try:
                         await _async_exchange(link.acknowledgement(call, last))
@@ -739,26 +908,66 @@ async def _async_requests(
                 await _async_close(link)
 
 
-class _AsyncEvents:
+async def _async_live_results(query: _LiveQuery) -> abc.AsyncGenerator[Any, None]:
+    async def connected(response: _AsyncResponse) -> _AsyncResponse:
+        return response
+
+    while True:
+        try:
+            with contextlib.closing(await _async_send(query.call(), connected)) as response:
+                async for result in _AsyncEvents(query.link, response, _EventParser(query.results)):
+                    yield result
+        except QuorateError as error:
+            yield query.unreachable(error)
+        else:
+            await asyncio.sleep(query.ended())
+
+
+class _AsyncLive(Generic[_Result]):
+    """The answers of a live query. After a refusal or a `timeout`, another loop can go on."""
+
+    def __init__(self, results: abc.AsyncGenerator[_Result, None]) -> None:
+        self._results = results
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> _Result:
+        result = await self._results.__anext__()
+        if isinstance(result, QuorateError):
+            raise result
+        return result
+
+    async def aclose(self) -> None:
+        """Ends the live query. Cancelling the task that waits for an answer does so too."""
+        await self._results.aclose()
+
+
+class _AsyncEvents(Generic[_Result]):
     """Reads events, until the connection breaks."""
 
-    def __init__(self, link: _Link, response: _AsyncResponse) -> None:
+    def __init__(
+        self, link: _Link, response: _AsyncResponse, parser: _EventParser[_Result]
+    ) -> None:
         self._link = link
         self._response = response
-        self._parser = _EventParser()
-        self._parsed: abc.Iterator[tuple[str, Any]] = iter(())
+        self._parser = parser
+        self._parsed: abc.Iterator[_Result] = iter(())
 
-    async def next(self) -> tuple[str, Any] | None:
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> _Result:
         with contextlib.suppress(*_CONNECTION_ERRORS):
             while not self._link.is_closed:
-                if event := next(self._parsed, None):
+                for event in self._parsed:
                     return event
                 async with asyncio.timeout(SILENCE_MAX):
                     chunk = await self._response.chunk()
                 if not chunk:
                     break
                 self._parsed = self._parser.feed(chunk)
-        return None
+        raise _builtins.StopAsyncIteration
 
 
 async def _async_close(link: _Link) -> None:

@@ -18,10 +18,34 @@ interface QuorateStreamOptions {
   signal?: AbortSignal;
 }
 
+/** Options of a live query. */
+interface QuorateLiveOptions {
+  /** Ends the loop. */
+  signal?: AbortSignal;
+  /** Receives the errors after which an answer may still come. Without it, they end the loop. */
+  onError?: (error: QuorateError) => void;
+  /** Is told when answers begin to arrive, and when they may be out of date. */
+  onConnection?: (isConnected: boolean) => void;
+  /**
+   * Time without a connection that is an error, in milliseconds. By default 30 000, and no limit
+   * with `onConnection`.
+   */
+  timeout?: number;
+}
+
+/** The answers of a live query. It begins when the first one is asked for. */
+interface QuorateLiveQuery<T> extends AsyncGenerator<T, void, void> {
+  /** The newest answer. It changes for all live queries of a client at the same moment. */
+  readonly latest: T | undefined;
+}
+
 /** Options of a client. */
 interface QuorateClientOptions {
-  /** Token of the client, if the cluster has keys. */
-  token?: string;
+  /**
+   * Token of the client, if the cluster has keys. For a user, a function that returns the present
+   * token. It is called before each request, and with `true` if a node has refused the last token.
+   */
+  token?: string | ((wasRefused: boolean) => string | Promise<string>);
   /** Content of the cluster's `ca.crt`, for nodes with their own TLS. Needs Node.js 20.16. */
   ca?: string;
   /** Name in the certificate, if it lacks the host of the URL. Every node has the name `node`. */
@@ -53,11 +77,13 @@ const ERRORS = new Map<number | undefined, typeof QuorateError>();
 export class Quorate<C, N> {
   // No method of a module has a `$` in its name.
   private readonly $link: ClusterLink;
+  private readonly $connection: LiveConnection;
 
   /** `urls` has the addresses of one or more nodes, such as `http://127.0.0.1:7450`. */
   constructor(urls: string | string[], options: QuorateClientOptions = {}) {
     const trimmed = [urls].flat().map((url) => url.replace(/\/+$/, ""));
     this.$link = new ClusterLink(trimmed, { ...options });
+    this.$connection = new LiveConnection(this.$link);
   }
 
   /**
@@ -109,6 +135,21 @@ export class Quorate<C, N> {
   ): Promise<T> {
     return variantOf(await this.$link.ask(path, content, options), returns) as T;
   }
+
+  /** Answers a query now, and again whenever the answer changes. */
+  protected $live<T>(
+    path: string,
+    content: unknown,
+    returns: string | undefined,
+    options: QuorateLiveOptions = {},
+  ): QuorateLiveQuery<T> {
+    const name = JSON.stringify(decodeURIComponent(path.slice(1)));
+    const body = content === undefined ? undefined : encode(content, shapeOf(`query${path}`), "no");
+    const query = path === "" ? (body ?? "null") : body === undefined ? name : `{${name}:${body}}`;
+    const shape = SHAPES[`answer${path}`] ?? shapeOf("answer");
+    const read = (answer: unknown) => variantOf(decode(answer, shape), returns);
+    return this.$connection.subscribe(new LiveSubscription(query, read, options));
+  }
 }
 
 /** A node that is silent for this time is dead, in milliseconds. Idle streams get a line every 5 s. */
@@ -121,6 +162,8 @@ const CLOSE_TIME_MAX = 3_000;
 const SESSION_TIMEOUT = 90_000;
 /** A browser opens six HTTP/1.1 connections to a server, and calls need one of them. */
 const PAGE_STREAMS_MAX = 5;
+/** Longest backoff before live queries try the next node, in milliseconds. */
+const LIVE_BACKOFF_MAX = 5_000;
 const ADVICE = "; if the module has changed, run `quorate generate` again";
 
 function variantOf(result: unknown, name: string | undefined): unknown {
@@ -136,11 +179,13 @@ interface EventSocket {
   url: string;
   response: globalThis.Response;
   abort: AbortController;
+  /** Time of the last bytes. */
+  heard?: number;
 }
 
 /** The nodes of a cluster, and a session with it. */
 class ClusterLink {
-  private readonly urls: string[];
+  readonly urls: string[];
   private readonly options: QuorateClientOptions;
   /** Position in `urls` of the node that is asked next. */
   private node = 0;
@@ -238,7 +283,7 @@ class ClusterLink {
     const headers = { "quorate-session": session };
     try {
       await this.retry({ timeout: CLOSE_TIME_MAX }, "no", (url, { signal }) =>
-        this.post(`${url}/v1/close`, headers, "", signal, true),
+        this.post(`${url}/v1/close`, headers, "", signal, { keepalive: true }),
       );
     } catch (error) {
       // The node is too old to close sessions.
@@ -303,6 +348,19 @@ class ClusterLink {
     };
     // Only the response names a new session, and without the name it cannot be closed.
     return this.retry(options, "no", attempt, this.session === "" ? 1000 : 0);
+  }
+
+  /** Opens a stream of live queries. `abort` ends it. */
+  async openLive(
+    url: string,
+    queries: string,
+    abort: AbortController,
+    wasRefused: boolean,
+  ): Promise<EventSocket> {
+    const { signal } = abort;
+    if (isPage) await reservePageConnection(url, signal, () => this.multiplexes(url));
+    const response = await this.post(`${url}/v1/live`, {}, queries, signal, { wasRefused });
+    return { url, response, abort };
   }
 
   /** Tells if a request gets through beside one more stream, as with HTTP/2. */
@@ -396,9 +454,11 @@ class ClusterLink {
     fields: Record<string, string>,
     body: string,
     signal: AbortSignal,
-    keepalive = false,
+    { keepalive = false, wasRefused = false } = {},
   ): Promise<globalThis.Response> {
-    const { token, ca, serverName } = this.options;
+    const { token: source, ca, serverName } = this.options;
+    const isRenewable = typeof source === "function";
+    const token = isRenewable ? await askForToken(() => source(wasRefused), signal) : source;
     const headers: Record<string, string> = { "content-type": "application/json" };
     const authorization = token === undefined ? "" : `Bearer ${token}`;
     for (const [name, value] of Object.entries({ ...fields, authorization })) {
@@ -414,8 +474,284 @@ class ClusterLink {
         ? await fetchWithTls(url, { ...request, ca, servername: serverName }, body)
         : await fetch(url, { ...request, body, keepalive });
     if (response.ok) return response;
-    throw problem(response.status, await response.text());
+    const text = await response.text();
+    if (response.status === 401 && isRenewable && !wasRefused) {
+      return this.post(url, fields, body, signal, { keepalive, wasRefused: true });
+    }
+    throw problem(response.status, text);
   }
+}
+
+/** Calls the token function of a client. */
+async function askForToken(
+  source: () => string | Promise<string>,
+  signal: AbortSignal,
+): Promise<string> {
+  let token: unknown;
+  try {
+    if (!signal.aborted) token = await Promise.race([source(), aborted(signal)]);
+  } catch (error) {
+    throw new AttemptFailure("no-token", `the token function failed: ${error}`, "call", true);
+  }
+  if (signal.aborted) {
+    throw new AttemptFailure("timeout", "the token function does not return", "attempt", true);
+  }
+  if (typeof token === "string" && token !== "") return token;
+  throw new AttemptFailure("no-token", "the token function returned no token", "call", true);
+}
+
+/** A live query, with the result that its loop has not taken yet. */
+class LiveSubscription {
+  /** The query as JSON. */
+  readonly query: string;
+  readonly options: QuorateLiveOptions;
+  latest: unknown;
+  /** True once a node has taken a request with this query. */
+  isAccepted = false;
+  private readonly read: (answer: unknown) => unknown;
+  /** JSON of the newest result. A new connection may repeat it. */
+  private text = "";
+  private unread: { answer: unknown } | QuorateError | undefined;
+  /** Has the error that ends the loop, if there is one. */
+  private ending: { error: QuorateError | undefined } | undefined;
+  private isConnected: boolean | undefined;
+  /** Time since which there is no connection. */
+  private waitsSince = 0;
+  private wake = () => {};
+
+  constructor(query: string, read: (answer: unknown) => unknown, options: QuorateLiveOptions) {
+    this.query = query;
+    this.read = read;
+    this.options = options;
+  }
+
+  /** Returns the newest answer whenever it is asked, and skips older ones. */
+  async *answers(): AsyncGenerator<unknown, void, void> {
+    while (this.ending === undefined) {
+      const { unread, options } = this;
+      this.unread = undefined;
+      if (unread === undefined) {
+        await new Promise<void>((resolve) => {
+          this.wake = resolve;
+        });
+      } else if (!(unread instanceof QuorateError)) yield unread.answer;
+      else if (options.onError === undefined) throw unread;
+      else options.onError(unread);
+    }
+    if (this.ending.error !== undefined) throw this.ending.error;
+  }
+
+  /** Takes this query's part of an event. */
+  receive(result: { answer?: unknown; problem?: unknown }): void {
+    this.report(true);
+    const text = encode(result, "any", "no");
+    if (text === this.text) return;
+    this.text = text;
+    this.latest = undefined;
+    try {
+      if (result.problem !== undefined) throw problem(0, encode(result.problem, "any", "no"));
+      this.latest = this.read(result.answer);
+      this.unread = { answer: this.latest };
+    } catch (error) {
+      this.unread = finalError(error as QuorateError | AttemptFailure);
+    }
+    this.wake();
+  }
+
+  /** Notes that no stream has served this query since the time `since`. */
+  disconnected(reason: string, since: number): void {
+    if (this.isConnected !== false) this.waitsSince = since;
+    this.report(false);
+    const { onConnection, timeout = onConnection ? Infinity : TIMEOUT } = this.options;
+    if (Date.now() - this.waitsSince < timeout) return;
+    this.waitsSince = Date.now();
+    // The next answer is news after this error, even if it has not changed.
+    this.text = "";
+    this.unread = new QuorateError("timeout", reason, "no");
+    this.wake();
+  }
+
+  end(error?: QuorateError): void {
+    if (error !== undefined) this.report(false);
+    this.ending ??= { error };
+    this.wake();
+  }
+
+  private report(isConnected: boolean): void {
+    if (isConnected === this.isConnected) return;
+    this.isConnected = isConnected;
+    // An exception of the program must not reach the connection.
+    void Promise.resolve(isConnected).then(this.options.onConnection);
+  }
+}
+
+/** The one stream that carries all live queries of a client. */
+class LiveConnection {
+  private readonly link: ClusterLink;
+  /** By their names in the request. */
+  private readonly subscriptions = new Map<string, LiveSubscription>();
+  private names = 0;
+  /** Is aborted when the subscriptions change. Undefined while there are none. */
+  private change: AbortController | undefined;
+  /** Position in `urls` of the node that is asked next. */
+  private node = 0;
+  /** Log index of the newest answers. */
+  private index = 0;
+  /** Time since which the node has not served the queries. A change of them does not reset it. */
+  private waitsSince = 0;
+  /** True if the last stream has ended because its token expired. */
+  private isExpired = false;
+
+  constructor(link: ClusterLink) {
+    this.link = link;
+  }
+
+  subscribe<T>(subscription: LiveSubscription): QuorateLiveQuery<T> {
+    const name = `q${this.names++}`;
+    const { signal } = subscription.options;
+    const stop = () => this.remove(name);
+    async function* loop(connection: LiveConnection): AsyncGenerator<unknown, void, void> {
+      if (signal?.aborted) return;
+      signal?.addEventListener("abort", stop);
+      connection.add(name, subscription);
+      try {
+        yield* subscription.answers();
+      } finally {
+        signal?.removeEventListener("abort", stop);
+        stop();
+      }
+    }
+    const generator = loop(this);
+    const leave = generator.return.bind(generator);
+    // A generator handles `return()` only after the pending `next()`.
+    generator.return = (value) => {
+      stop();
+      return leave(value);
+    };
+    const latest = { get: () => subscription.latest };
+    return Object.defineProperty(generator, "latest", latest) as QuorateLiveQuery<T>;
+  }
+
+  private add(name: string, subscription: LiveSubscription): void {
+    this.subscriptions.set(name, subscription);
+    if (this.change === undefined) void this.run();
+    else this.change.abort();
+  }
+
+  private remove(name: string, error?: QuorateError): void {
+    this.subscriptions.get(name)?.end(error);
+    if (this.subscriptions.delete(name)) this.change?.abort();
+  }
+
+  /** Opens one stream after the other, until there are no subscriptions. */
+  private async run(): Promise<void> {
+    const { urls } = this.link;
+    let failures = 0;
+    let unusable = 0;
+    this.change = new AbortController();
+    this.waitsSince = Date.now();
+    for (;;) {
+      // Queries that begin or end together need only one new stream.
+      await sleep(0, undefined);
+      if (this.subscriptions.size === 0) break;
+      this.change = new AbortController();
+      const { signal } = this.change;
+      const began = Date.now();
+      const url = urls[this.node % urls.length] ?? "";
+      const { failure, hasAnswered } = await this.serve(url, signal);
+      const since = this.waitsSince;
+      if (signal.aborted && Date.now() - since < SILENCE_MAX) continue;
+      this.waitsSince = Date.now();
+      // A stream that ends right after its first answers does not reset the backoff.
+      if (since - began > 1000) failures = 0;
+      if (hasAnswered) unusable = 0;
+      if (failure.scope === "node") unusable += 1;
+      // With 429, the node may not have noticed yet that the last stream is closed.
+      const isRefused = failure.scope === "call" && failure.type !== "too-many-requests";
+      if (isRefused || unusable >= urls.length) {
+        unusable = 0;
+        this.refuse(finalError(failure));
+        continue;
+      }
+      failures += 1;
+      if (this.isExpired && failures === 1) continue;
+      this.node += 1;
+      for (const it of this.subscriptions.values()) it.disconnected(failure.message, since);
+      // The clients of a node that has failed must not all arrive at the next one together.
+      await sleep(Math.random() * Math.min(250 * 2 ** failures, LIVE_BACKOFF_MAX), signal);
+      this.waitsSince = Date.now();
+    }
+    this.change = undefined;
+    this.index = 0;
+  }
+
+  /** Ends the queries that are new, since they may be the cause. Without new ones, ends all. */
+  private refuse(error: QuorateError): void {
+    const all = [...this.subscriptions];
+    const added = all.filter(([, subscription]) => !subscription.isAccepted);
+    for (const [name] of added.length > 0 ? added : all) this.remove(name, error);
+  }
+
+  /** Reads one stream. Returns why it has ended, and whether it has brought answers. */
+  private async serve(url: string, change: AbortSignal) {
+    const abort = new AbortController();
+    change.addEventListener("abort", () => abort.abort());
+    const queries = Array.from(this.subscriptions, ([name, { query }]) => `"${name}":${query}`);
+    const wasRefused = this.isExpired;
+    this.isExpired = false;
+    let hasAnswered = false;
+    let failure = new AttemptFailure("timeout", `the stream of ${url} has ended`, "attempt", true);
+    let socket: EventSocket | undefined;
+    const left = this.waitsSince + SILENCE_MAX - Date.now();
+    const timer = setTimeout(() => abort.abort(), Math.max(left, 0));
+    try {
+      socket = await this.link.openLive(url, `{${queries}}`, abort, wasRefused);
+      for await (const { id, type, data } of serverSentEvents(socket)) {
+        if (change.aborted) break;
+        if (type === "end") throw this.reasonOfEnd(data);
+        if (type !== "") continue;
+        this.deliver(url, Number(id), parse(data));
+        hasAnswered = true;
+        clearTimeout(timer);
+      }
+    } catch (error) {
+      if (error instanceof QuorateError) {
+        failure = new AttemptFailure(error.type, error.message, "call", true);
+      } else failure = error instanceof AttemptFailure ? error : connectionFailure(url, error);
+    } finally {
+      clearTimeout(timer);
+      abort.abort();
+    }
+    if (hasAnswered) this.waitsSince = socket?.heard ?? Date.now();
+    return { failure, hasAnswered };
+  }
+
+  /** Gives all answers of an event to their subscriptions, before any loop goes on. */
+  private deliver(url: string, index: number, results: unknown): void {
+    if (index < this.index) {
+      const message = `${url} has older data than was shown; the cluster may have been restored`;
+      throw new AttemptFailure("older-data", message, "node", true);
+    }
+    this.index = index;
+    for (const [name, subscription] of this.subscriptions) {
+      subscription.isAccepted = true;
+      const result = isObject(results) ? results[name] : undefined;
+      if (isObject(result)) subscription.receive(result);
+    }
+  }
+
+  private reasonOfEnd(data: string): AttemptFailure {
+    const status = Number((parse(data) as { status?: unknown } | null)?.status);
+    const { type, message } = problem(status, data);
+    this.isExpired = status === 401;
+    const scope = this.isExpired || status >= 500 ? "attempt" : "call";
+    return new AttemptFailure(type, message, scope, true);
+  }
+}
+
+/** Returns the error with which a query fails. */
+function finalError(error: QuorateError | AttemptFailure): QuorateError {
+  return error instanceof QuorateError ? error : new QuorateError(error.type, error.message, "no");
 }
 
 /** A failed attempt that does not tell the outcome of the command. */
@@ -450,7 +786,9 @@ function problem(status: number, text: string): QuorateError | AttemptFailure {
   }
   const slug = type.slice("urn:quorate:".length);
   const message = `${title}: ${detail}${/^(invalid-payload|unknown-)/.test(slug) ? ADVICE : ""}`;
-  const isRefused = ["application-error", "module-trapped", "key-used"].includes(slug);
+  // Only the module's own errors have a code.
+  const isRefused =
+    ["application-error", "module-trapped", "key-used"].includes(slug) || typeof code === "number";
   if (applied === "yes" || (applied === "no" && isRefused)) {
     const number = typeof code === "number" ? code : undefined;
     const Named = ERRORS.get(number);
@@ -480,7 +818,8 @@ function connectionFailure(url: string, error: unknown): AttemptFailure {
 }
 
 /** Reads events, until the connection breaks. */
-async function* serverSentEvents({ response, abort }: EventSocket) {
+async function* serverSentEvents(socket: EventSocket) {
+  const { response, abort } = socket;
   const reader = response.body?.getReader();
   const decoder = new TextDecoder();
   let event = { id: "", type: "", data: "" };
@@ -490,6 +829,7 @@ async function* serverSentEvents({ response, abort }: EventSocket) {
     const chunk = await reader.read().catch(() => undefined);
     clearTimeout(timer);
     if (chunk === undefined || chunk.done) return;
+    socket.heard = Date.now();
     const lines = (text + decoder.decode(chunk.value, { stream: true })).split("\n");
     text = lines.pop() ?? "";
     for (const line of lines) {

@@ -36,6 +36,29 @@ const MEMBERS: &[&str] = &["constructor", "query", "session", "requests", "strea
 /// Methods with these names also have the name with `_`, under which they were released.
 const ALIASED: &[&str] = &["send", "open", "acknowledge", "exchange", "headers", "node", "urls"];
 
+/// A way to call a function of the module.
+struct Calling {
+    description: &'static str,
+    /// The method of the runtime.
+    method: &'static str,
+    options: &'static str,
+    /// The generic type around the result.
+    wrapper: &'static str,
+}
+
+const ONCE: Calling = Calling {
+    description: "Answers a query.",
+    method: "ask",
+    options: "Options",
+    wrapper: "Promise",
+};
+const LIVE: Calling = Calling {
+    description: "Answers a query now, and again whenever the answer changes.",
+    method: "$live",
+    options: "QuorateLiveOptions",
+    wrapper: "QuorateLiveQuery",
+};
+
 pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     // A name that the runtime needs is exported under an alias.
     let mut locals = Scope::of_code(RUNTIME, &[("/*", "*/"), ("//", "\n")]);
@@ -60,7 +83,10 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     let types = Types { schema, precision, names };
 
     let mut members = Scope::default();
-    let methods = types.commands(&mut members) + &types.queries();
+    let methods = types.commands(&mut members)
+        + &types.queries("query", &ONCE)
+        + "\n"
+        + &types.queries(&members.add("live".to_owned()), &LIVE);
     let entries = shapes::entries(schema, Language::TypeScript);
     let entries: String = entries.iter().map(|entry| format!("  {entry},\n")).collect();
     let runtime = RUNTIME
@@ -86,7 +112,8 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     let (command, request) = (types.inline(&schema.command), types.inline(&schema.request));
     let _ = write!(
         file,
-        "{export_class}class {class} extends Quorate<{command}, {request}> {{\n{methods}}}\n{aliases}"
+        "{export_class}class {class} extends Quorate<{command}, {request}> {{\n{methods}}}\n\
+         {aliases}\nexport default {class};\n"
     );
     file
 }
@@ -109,7 +136,7 @@ impl Types<'_> {
         let mut text = String::new();
         for operation in &commands {
             let (returns, result) = schema.returned(Kind::Command, operation);
-            let (parameters, arguments) = self.parameters(operation, returns);
+            let (parameters, arguments) = self.parameters(operation, returns, "Options");
             let result = self.result(result);
             let mut method = |name: &str, description: Option<&str>| {
                 let _ = write!(
@@ -136,7 +163,9 @@ impl Types<'_> {
         text
     }
 
-    fn queries(&self) -> String {
+    /// Returns the member that has the queries.
+    fn queries(&self, member: &str, calling: &Calling) -> String {
+        let Calling { description, method, options, wrapper } = calling;
         let schema = self.schema;
         let queries = schema.queries();
         if queries.is_empty() {
@@ -146,29 +175,34 @@ impl Types<'_> {
                 _ => (format!("query: {}, ", self.inline(&schema.query)), "query"),
             };
             return format!(
-                "  /** Answers a query. */\n  query({parameter}options?: Options): Promise<{result}> {{\n    \
-                 return this.ask(\"\", {argument}, undefined, options);\n  }}\n",
+                "  /** {description} */\n  {member}({parameter}options?: {options}): {wrapper}<{result}> {{\n    \
+                 return this.{method}(\"\", {argument}, undefined, options);\n  }}\n",
             );
         }
         let mut members = Scope::default();
-        let mut text = "  readonly query = {\n".to_owned();
+        let mut text = format!("  /** {description} */\n  readonly {member} = {{\n");
         for operation in &queries {
             let (returns, result) = schema.returned(Kind::Query, operation);
             let name = members.add(identifier(&operation.name.to_lower_camel_case(), &[]));
             let comment = comment(operation.variant.description.as_deref(), "    ");
-            let (parameters, arguments) = self.parameters(operation, returns);
+            let (parameters, arguments) = self.parameters(operation, returns, options);
             let result = self.result(result);
             let _ = write!(
                 text,
-                "{comment}    {name}: ({parameters}): Promise<{result}> =>\n      \
-                 this.ask({arguments}),\n",
+                "{comment}    {name}: ({parameters}): {wrapper}<{result}> =>\n      \
+                 this.{method}({arguments}),\n",
             );
         }
         text + "  };\n"
     }
 
-    /// Returns the parameters of a method, and the arguments for `call` or `ask`.
-    fn parameters(&self, operation: &Operation<'_>, returns: Option<&str>) -> (String, String) {
+    /// Returns the parameters of a method, and the arguments for the runtime.
+    fn parameters(
+        &self,
+        operation: &Operation<'_>,
+        returns: Option<&str>,
+        options: &str,
+    ) -> (String, String) {
         let (parameter, content) = match operation.argument {
             None => (String::new(), "undefined"),
             Some(argument) => {
@@ -190,7 +224,7 @@ impl Types<'_> {
         };
         let returns = returns.map_or_else(|| "undefined".to_owned(), quoted);
         let path = path_segment(operation.name);
-        (parameter + "options?: Options", format!("\"/{path}\", {content}, {returns}, options"))
+        (parameter + "options?: " + options, format!("\"/{path}\", {content}, {returns}, options"))
     }
 
     fn result(&self, ty: &Type) -> String {
