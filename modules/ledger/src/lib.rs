@@ -2,16 +2,28 @@
 //!
 //! Amounts are whole cents. A command changes everything or nothing, so money is never lost between two
 //! accounts, and a function can return an error at any point.
+//!
+//! The people who sign in on the page in `web/` can call only the functions with `users`, and only for their own
+//! accounts. Clients, the programs with a key of the cluster, can call all of them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_guest::prelude::*;
+use quorate_guest::{Sender, User};
 
 /// The only client that may do payouts. `quorate identity client` generates its identity.
 pub const PAYOUT_CLIENT: &str = "payouts";
+/// A gift for the first account of each user, so that the page has money to send. Remove it before the money is real.
+pub const WELCOME_CENTS: u64 = 10_000;
 const NAME_BYTES_MAX: usize = 64;
+// Users are not trusted. Their transfers still add entries without end, as fast as the nodes allow.
+const ACCOUNTS_PER_USER_MAX: usize = 8;
+const STATEMENT_ENTRIES_MAX: u32 = 200;
 
 const ACCOUNTS: Map<String, Account> = Map::new("accounts");
+/// The id of a user, and the name of an account that belongs to this user.
+const OWNED: Set<(String, String)> = Set::new("owned");
 const ENTRIES: Table<u64, Entry> = Table::new("entries", &[&BY_ACCOUNT]);
 const BY_ACCOUNT: Index<String, u64, Entry> =
     Index::new("entries-by-account", |entry| Some(entry.account.clone()));
@@ -70,7 +82,10 @@ pub enum LedgerError {
     NoSuchAccount { account: String },
     #[error(code = 2, "the account exists already")]
     AccountExists,
-    #[error(code = 3, "the name of an account has 1 to {NAME_BYTES_MAX} bytes")]
+    #[error(
+        code = 3,
+        "a name has 1 to {NAME_BYTES_MAX} bytes; that of a user's account is @ and then a-z, 0-9 or -, and no other begins with @"
+    )]
     InvalidName,
     #[error(code = 4, "only {available} are available")]
     InsufficientFunds { available: u64 },
@@ -80,6 +95,10 @@ pub enum LedgerError {
     NoSuchHold,
     #[error(code = 7, "only the client {PAYOUT_CLIENT} may do payouts")]
     NotThePayoutClient,
+    #[error(code = 8, "a user can have {ACCOUNTS_PER_USER_MAX} accounts")]
+    TooManyAccounts,
+    #[error(code = 9, "the money would stay in the same account")]
+    SameAccount,
 }
 
 #[derive(Debug)]
@@ -87,21 +106,22 @@ pub struct Ledger;
 
 #[module(
     name = "ledger",
-    collections(ACCOUNTS, ENTRIES, HOLDS, PAYOUTS, IDS),
+    collections(ACCOUNTS, OWNED, ENTRIES, HOLDS, PAYOUTS, IDS),
     error = LedgerError,
     request = Job<Payout>
 )]
 impl Ledger {
-    /// Opens an empty account.
-    #[command]
-    fn open(cx: &mut Context<Self>, account: String) -> Result<()> {
-        if !(1..=NAME_BYTES_MAX).contains(&account.len()) {
+    /// Opens an account. If a user opens it, it belongs to this user, and has a name such as `@ann`.
+    #[command(users)]
+    fn open(cx: &mut Context<Self>, sender: Sender, account: String) -> Result<()> {
+        if !may_have_name(sender, &account) {
             return Err(LedgerError::InvalidName.into());
         }
         if ACCOUNTS.contains(cx, &account)? {
             return Err(LedgerError::AccountExists.into());
         }
-        ACCOUNTS.insert(cx, &account, &Account::default())
+        ACCOUNTS.insert(cx, &account, &Account::default())?;
+        sender.user().map_or(Ok(()), |user| give_to(cx, user, &account))
     }
 
     /// Adds money that has arrived from outside.
@@ -111,8 +131,18 @@ impl Ledger {
     }
 
     /// Moves money, and returns the rest that is available to the sender.
-    #[command]
-    fn transfer(cx: &mut Context<Self>, from: String, to: String, amount: u64) -> Result<u64> {
+    #[command(users)]
+    fn transfer(
+        cx: &mut Context<Self>,
+        sender: Sender,
+        from: String,
+        to: String,
+        amount: u64,
+    ) -> Result<u64> {
+        check_owner(cx, sender, &from)?;
+        if from == to {
+            return Err(LedgerError::SameAccount.into());
+        }
         reserve(cx, &from, amount)?;
         send(cx, &from, &to, amount)?;
         Ok(load(cx, &from)?.available)
@@ -200,28 +230,75 @@ impl Ledger {
         give_back(cx, &job.payload.account, job.payload.amount)
     }
 
+    /// Returns the accounts of the user who asks, by name.
+    #[query(users)]
+    fn accounts(cx: &ReadContext, sender: Sender) -> Result<BTreeMap<String, Account>> {
+        let names = owned_by(cx, sender.require_user()?)?;
+        names.into_iter().map(|name| load(cx, &name).map(|account| (name, account))).collect()
+    }
+
     /// Returns the money of an account.
-    #[query]
-    fn balance(cx: &ReadContext, account: String) -> Result<Account> {
+    #[query(users)]
+    fn balance(cx: &ReadContext, sender: Sender, account: String) -> Result<Account> {
+        check_owner(cx, sender, &account)?;
         load(cx, &account)
     }
 
     /// Returns the entries of an account, newest first.
-    #[query]
+    #[query(users)]
     fn statement(
         cx: &ReadContext,
+        sender: Sender,
         account: String,
         /// `next` of the previous page.
         after: Option<String>,
         #[default(50)] limit: u32,
     ) -> Result<Page<Entry>> {
+        check_owner(cx, sender, &account)?;
         load(cx, &account)?;
+        let limit = limit.min(STATEMENT_ENTRIES_MAX);
         let entries = ENTRIES.rows_by(cx, &BY_ACCOUNT, &account).descending();
         Ok(entries.page(after.as_deref(), limit)?.map(|(_, entry)| entry))
     }
 }
 
+/// Users have names of their own, so that none takes a name to which a client will send money. The few characters
+/// keep a user from imitating the name of another.
+fn may_have_name(sender: Sender, name: &str) -> bool {
+    let is_plain = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
+    let is_allowed = match (sender, name.strip_prefix('@')) {
+        (Sender::User(_), Some(rest)) => !rest.is_empty() && rest.bytes().all(is_plain),
+        (Sender::Client, None) => !name.is_empty(),
+        _ => false,
+    };
+    is_allowed && name.len() <= NAME_BYTES_MAX
+}
+
+/// Refuses a user to whom the account does not belong. Clients may use every account.
+fn check_owner(cx: &ReadContext, sender: Sender, name: &str) -> Result<()> {
+    let Some(user) = sender.user() else { return Ok(()) };
+    let is_owner = OWNED.contains(cx, &(user.id().to_owned(), name.to_owned()))?;
+    if is_owner { Ok(()) } else { Err(Error::forbidden()) }
+}
+
+fn owned_by(cx: &ReadContext, user: &User) -> Result<Vec<String>> {
+    OWNED.prefix(cx, user.id()).map(|key| key.map(|(_, name)| name)).collect()
+}
+
+/// Makes a user the owner of a new account.
+fn give_to(cx: &mut Context<Ledger>, user: &User, name: &str) -> Result<()> {
+    match owned_by(cx, user)?.len() {
+        0 => credit(cx, name, WELCOME_CENTS, Movement::Deposit)?,
+        ACCOUNTS_PER_USER_MAX.. => return Err(LedgerError::TooManyAccounts.into()),
+        _ => {}
+    }
+    OWNED.insert(cx, &(user.id().to_owned(), name.to_owned())).map(drop)
+}
+
 fn load(cx: &ReadContext, name: &str) -> Result<Account> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(LedgerError::InvalidName.into());
+    }
     let unknown = || LedgerError::NoSuchAccount { account: name.to_owned() }.into();
     ACCOUNTS.get(cx, name)?.ok_or_else(unknown)
 }

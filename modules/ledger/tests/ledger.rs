@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use quorate_guest::Error;
-use quorate_module_ledger::{Account, Ledger, LedgerCalls, LedgerError, Movement, PAYOUT_CLIENT};
+use quorate_module_ledger::{
+    Account, Ledger, LedgerCalls, LedgerError, Movement, PAYOUT_CLIENT, WELCOME_CENTS,
+};
 use quorate_sim::{Failure, Sim};
 
 const WORKER: [(&str, &str); 2] = [("payouts", "v1"), ("quorate.client", PAYOUT_CLIENT)];
@@ -21,7 +23,7 @@ fn start() -> Result<Sim<Ledger>, Failure> {
 fn transfer_moves_all_or_nothing() -> Result<(), Failure> {
     let mut sim = start()?;
     assert_eq!(sim.transfer("ann", "bob", 30)?, 70);
-    assert_eq!(sim.transfer("ann", "ann", 70)?, 70);
+    assert_eq!(sim.transfer("ann", "ann", 70), Err(LedgerError::SameAccount.into()));
     let too_much = LedgerError::InsufficientFunds { available: 70 };
     assert_eq!(sim.transfer("ann", "bob", 71), Err(too_much.into()));
     let unknown = LedgerError::NoSuchAccount { account: "eve".to_owned() };
@@ -99,5 +101,58 @@ fn money_returns_after_the_last_attempt_of_a_payout() -> Result<(), Failure> {
         sim.advance(Duration::from_secs((1 << attempt).min(60)));
     }
     assert_eq!(sim.balance("ann")?, Account { available: 100, held: 0 });
+    Ok(())
+}
+
+#[test]
+fn user_sees_and_sends_only_their_own_money() -> Result<(), Failure> {
+    let mut sim = start()?;
+    sim.as_user("carol").open("@savings")?;
+    sim.as_user("carol-2").open("@wallet")?;
+    assert_eq!(sim.as_user("carol").transfer("@savings", "@wallet", 30)?, WELCOME_CENTS - 30);
+    assert_eq!(sim.as_user("carol-2").balance("@wallet")?.available, WELCOME_CENTS + 30);
+    assert_eq!(sim.as_user("carol").accounts()?.into_keys().collect::<Vec<_>>(), ["@savings"]);
+    // These are the accounts of another user, of a client, and of nobody.
+    for account in ["@wallet", "ann", "unknown"] {
+        assert_eq!(sim.as_user("carol").balance(account), Err(Failure::forbidden()));
+        assert_eq!(sim.as_user("carol").statement(account, None, 9), Err(Failure::forbidden()));
+        assert_eq!(
+            sim.as_user("carol").transfer(account, "@savings", 1),
+            Err(Failure::forbidden())
+        );
+    }
+    assert_eq!(sim.as_user("carol").open("@wallet"), Err(LedgerError::AccountExists.into()));
+    assert_eq!(sim.as_user("carol").deposit("@savings", 1), Err(Failure::forbidden()));
+    assert_eq!(sim.as_user("carol").pay_out("@savings", 1, "DE00"), Err(Failure::forbidden()));
+
+    let cursor = sim.as_user("carol-2").statement("@wallet", None, 1)?.next;
+    let page = sim.as_user("carol").statement("@savings", cursor, 9)?;
+    assert!(page.items.iter().all(|entry| entry.account == "@savings"), "{page:?}");
+    Ok(())
+}
+
+#[test]
+fn user_gets_one_gift_and_eight_accounts() -> Result<(), Failure> {
+    let mut sim = Sim::native::<Ledger>();
+    for number in 0..8 {
+        sim.as_user("carol").open(format!("@{number}"))?;
+    }
+    assert_eq!(sim.as_user("carol").open("@8"), Err(LedgerError::TooManyAccounts.into()));
+    let accounts = sim.as_user("carol").accounts()?;
+    assert_eq!(accounts.values().map(|account| account.available).sum::<u64>(), WELCOME_CENTS);
+    Ok(())
+}
+
+#[test]
+fn user_cannot_take_or_imitate_the_names_of_others() -> Result<(), Failure> {
+    let mut sim = start()?;
+    let long = format!("@{}", "a".repeat(64));
+    for name in ["acme", "@", "@Ann", "@ann ", "@ann\u{200b}", &long] {
+        assert_eq!(sim.as_user("carol").open(name), Err(LedgerError::InvalidName.into()), "{name}");
+    }
+    assert_eq!(sim.open("@carol"), Err(LedgerError::InvalidName.into()));
+    sim.as_user("carol").open("@carol")?;
+    let to_long_name = sim.as_user("carol").transfer("@carol", long, 1);
+    assert_eq!(to_long_name, Err(LedgerError::InvalidName.into()));
     Ok(())
 }

@@ -2,7 +2,6 @@
 //!
 //! If they cannot be installed, the tests are skipped.
 
-use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -84,18 +83,25 @@ impl Environment {
         Self::node_with("node-playwright-1", "require('playwright-core')", "playwright-core@1")
     }
 
+    /// Installs the dependencies of the ledger's page, an OpenID Connect provider, and Playwright.
+    pub(crate) fn web() -> Result<Self> {
+        process::read(Command::new("chromium").arg("--version"))?;
+        let packages = "oidc-client-ts@3 typescript@5 vite@8 oidc-provider@9 playwright-core@1";
+        Self::node_with("node-web-1", "require('oidc-provider'); require('vite')", packages)
+    }
+
     /// Installs the compiler of AssemblyScript.
     pub(crate) fn assemblyscript() -> Result<Self> {
         let check = "require.resolve('assemblyscript/bin/asc.js')";
         Self::node_with("node-assemblyscript-0.28", check, "assemblyscript@0.28")
     }
 
-    fn node_with(name: &str, check: &'static str, package: &str) -> Result<Self> {
+    /// `packages` has spaces between the names.
+    pub(crate) fn node_with(name: &str, check: &'static str, packages: &str) -> Result<Self> {
         Self::prepare(name, Language::Node, check, |folder| {
             process::read(Command::new("node").arg("--version"))?;
             let npm = ["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"];
-            let prefix_and_package = [folder.as_os_str(), OsStr::new(package)];
-            process::read(Command::new("npm").args(npm).args(prefix_and_package))?;
+            process::read(Command::new("npm").args(npm).arg(folder).args(packages.split(' ')))?;
             Ok(())
         })
     }

@@ -1,13 +1,16 @@
 //! Runs clients that `quorate generate` writes.
 
 mod connections;
+mod live;
 mod nginx;
 mod project;
 mod random;
 mod values;
+mod web;
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Stdio};
+use std::rc::Rc;
 use std::sync::mpsc;
 
 use quorate_tests::{Cluster, DEADLINE, Settings};
@@ -21,7 +24,7 @@ struct Programs {
     processes: Vec<Child>,
     /// Lines that the programs print, with the number of the program.
     lines: mpsc::Receiver<(usize, String)>,
-    _project: Project,
+    _project: Rc<Project>,
 }
 
 impl Drop for Programs {
@@ -39,7 +42,10 @@ impl Programs {
 
     /// Returns `None` if TypeScript or Python cannot be installed.
     fn start(cluster: &Cluster, urls: &[String], typescript: &str, python: &str) -> Option<Self> {
-        let project = Project::with_programs(cluster, typescript, python)?;
+        Some(Self::run(Rc::new(Project::with_programs(cluster, typescript, python)?), urls))
+    }
+
+    fn run(project: Rc<Project>, urls: &[String]) -> Self {
         let (sender, lines) = mpsc::channel();
         let start = |(number, file)| {
             let mut program = project.command(file);
@@ -55,7 +61,7 @@ impl Programs {
             process
         };
         let processes = ["main.js", "main.py"].into_iter().enumerate().map(start).collect();
-        Some(Self { processes, lines, _project: project })
+        Self { processes, lines, _project: project }
     }
 
     /// Writes to the input of each program.

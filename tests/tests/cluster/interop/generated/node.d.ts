@@ -1,6 +1,6 @@
 // The parts of Node.js that the programs use.
 
-declare const process: { argv: string[] };
+declare const process: { argv: string[]; on(event: "exit", listener: () => void): void };
 
 declare module "node:assert" {
   export function deepStrictEqual(actual: unknown, expected: unknown): void;

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 /// Names of fields, variants and commands, with `|` between them.
 const NAMES: &str = "a|id|a-b|a_b|aB|A B|class|from|None|self|new|default|constructor|toString|\
     __proto__|__class__|_x|2fa|7|größe|名前|e\u{301}|+|-|a/b|a?b#c|50%|\"|'|\\|a\nb|\u{2028}|${x}|\
-    open|send|call|ask|query|session|stream|requests|close-session|run|extra|value|args|options|\
+    open|send|call|ask|query|live|session|stream|requests|close-session|run|extra|value|args|options|\
     idempotency_key|list|dict|tuple|str|property|cast|typing|builtins|job|length";
 const TYPE_NAMES: &str = "Job|job|Date|Map|Set|Object|Array|Record|Promise|Error|Options|Response|\
     Request|Command|AbortSignal|ClusterLink|JsonShape|BigInt|Number|JSON|URL|T|string|any|class|\

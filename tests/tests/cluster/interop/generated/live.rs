@@ -1,0 +1,144 @@
+//! Live queries and token functions of generated clients.
+
+use std::collections::BTreeMap;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::rc::Rc;
+use std::sync::Mutex;
+use std::time::Duration;
+use std::{fs, thread};
+
+use quorate_protocol::NodeId;
+use quorate_tests::{Cluster, Settings, wait_for};
+
+use super::project::{Project, prebuilt};
+use super::{Programs, urls};
+
+/// The Raft address that other nodes cannot reach.
+static CUT_OFF: Mutex<Option<SocketAddr>> = Mutex::new(None);
+
+/// Forwards connections to `node`, unless it is cut off.
+fn relay(node: SocketAddr) -> anyhow::Result<SocketAddr> {
+    let copy = move |mut from: &TcpStream, mut to: &TcpStream| {
+        let mut bytes = [0; 4096];
+        while let Ok(length @ 1..) = from.read(&mut bytes) {
+            if *CUT_OFF.lock().unwrap() == Some(node) || to.write_all(&bytes[..length]).is_err() {
+                break;
+            }
+        }
+        // Fails if the other direction was first.
+        let _ = to.shutdown(Shutdown::Both);
+    };
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?;
+    thread::spawn(move || {
+        for caller in listener.incoming().flatten() {
+            let Ok(called) = TcpStream::connect(node) else { continue };
+            thread::spawn(move || {
+                thread::scope(|scope| {
+                    scope.spawn(|| copy(&caller, &called));
+                    copy(&called, &caller);
+                });
+            });
+        }
+    });
+    Ok(address)
+}
+
+/// Starts a server whose streams have comments, but never an answer. Returns its URL.
+fn serve_only_comments() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            thread::spawn(move || {
+                let mut bytes: &[u8] = b"HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n";
+                while stream.write_all(bytes).is_ok() {
+                    bytes = b":\n\n";
+                    thread::sleep(Duration::from_millis(100));
+                }
+            });
+        }
+    });
+    url
+}
+
+/// Waits until each of the three clients in `follow.ts` and `follow.py` has printed a line, which must be `text`.
+#[track_caller]
+fn expect_from_all(programs: &Programs, text: &str) {
+    let lines = [(); 3].map(|()| programs.line().1);
+    let printed: BTreeMap<_, _> = lines.iter().filter_map(|line| line.split_once(' ')).collect();
+    assert_eq!(printed, ["asyncio", "python", "typescript"].map(|client| (client, text)).into());
+}
+
+/// Waits until a node has caught up. Only then does it refuse a live query that does not exist.
+async fn wait_until_live(cluster: &Cluster, node: NodeId) {
+    let refuses = async || {
+        matches!(cluster.post(node, "/v1/live/nothing", "", "").await, Ok((404, _))).then_some(())
+    };
+    wait_for("the node serves live queries", refuses).await.unwrap();
+}
+
+async fn set(cluster: &mut Cluster, value: &str) {
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let body = format!(r#"{{"key":"a","value":"{value}"}}"#);
+    let (status, text) = cluster.post(leader, "/v1/call/set", "", &body).await.unwrap();
+    assert_eq!(status, 200, "{text}");
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn live_queries_go_on_at_another_node_but_never_go_back() {
+    let settings = Settings { http: true, relay: Some(relay), ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let (typescript, python) = (include_str!("follow.ts"), include_str!("follow.py"));
+    let Some(project) = Project::with_programs(&cluster, typescript, python) else { return };
+    let project = Rc::new(project);
+    for fault in ["stopped", "killed leader", "silent", "cut off"] {
+        let node = match fault {
+            "killed leader" => cluster.wait_for_leader().await.unwrap(),
+            _ => cluster.follower().await.unwrap(),
+        };
+        let mut urls = urls(&cluster);
+        urls.rotate_left(cluster.ids().iter().position(|id| *id == node).unwrap());
+        set(&mut cluster, "before").await;
+        wait_until_live(&cluster, node).await;
+        let programs = Programs::run(Rc::clone(&project), &urls);
+        expect_from_all(&programs, "before");
+        match fault {
+            "stopped" => assert!(cluster.stop_node(node).await.unwrap().success()),
+            "killed leader" => cluster.kill_node(node).unwrap(),
+            "silent" => cluster.pause_node(node).await.unwrap(),
+            _ => *CUT_OFF.lock().unwrap() = Some(cluster.raft_address(node)),
+        }
+        set(&mut cluster, fault).await;
+        expect_from_all(&programs, fault);
+        match fault {
+            "silent" => cluster.resume_node(node).unwrap(),
+            "cut off" => *CUT_OFF.lock().unwrap() = None,
+            _ => cluster.restart_node(node).unwrap(),
+        }
+        cluster.wait_until_ready(node).await.unwrap();
+    }
+
+    // A new cluster has a lower log index, like one that was restored from an old snapshot.
+    let older = Settings { nodes: 1, http: true, ..Settings::default() };
+    let older = Cluster::start_with(older).await.unwrap();
+    wait_until_live(&cluster, cluster.ids()[0]).await;
+    let programs = Programs::run(project, &[urls(&cluster).remove(0), urls(&older).remove(0)]);
+    expect_from_all(&programs, "cut off");
+    cluster.kill_node(cluster.ids()[0]).unwrap();
+    expect_from_all(&programs, "error older-data");
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn live_queries_share_a_connection_and_a_refused_token_is_asked_for_again() {
+    let Some(project) = Project::new() else { return };
+    let settings = Settings { nodes: 1, secure: true, http: true, ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    project.generate("client", &prebuilt("kv"), &[]);
+    project.copy(&["live.ts", "live.py"]);
+    let token = fs::read_to_string(cluster.keys().join("billing/token")).unwrap();
+    project.check_and_run("live", &[urls(&cluster).remove(0), token, serve_only_comments()]);
+}

@@ -1,0 +1,248 @@
+// Builds the page of the template `ledger` in this directory, and uses it in Chromium. web.rs starts it.
+// If QUORATE_PICTURES names a directory, it also takes pictures in both colour schemes and on a phone.
+
+const assert = require("node:assert");
+const { execFileSync } = require("node:child_process");
+const { generateKeyPairSync } = require("node:crypto");
+const { once } = require("node:events");
+const { readFile } = require("node:fs/promises");
+const { createServer } = require("node:http");
+const path = require("node:path");
+const readline = require("node:readline");
+const { Provider } = require("oidc-provider");
+const { chromium } = require("playwright-core");
+
+const RESOURCE = "https://bank.example";
+const TOKEN_SECONDS = 20;
+const MARKUP = "<img src=x onerror=alert(1)>";
+const answers = readline.createInterface({ input: process.stdin });
+
+/** Lets web.rs do something to the cluster. */
+async function cluster(action, argument = "") {
+  console.log(JSON.stringify([action, String(argument)]));
+  return JSON.parse((await once(answers, "line"))[0]);
+}
+
+async function listen(handler) {
+  const server = createServer(handler).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  return [server, `http://127.0.0.1:${server.address().port}`];
+}
+
+async function servePage({ url }, response) {
+  const file = path.join("dist", new URL(url, "http://page").pathname.replace(/\/$/, "/index.html"));
+  const type = { ".html": "text/html", ".js": "text/javascript", ".css": "text/css" }[path.extname(file)];
+  const content = await readFile(file).catch(() => undefined);
+  response.writeHead(content ? 200 : 404, { "content-type": type ?? "text/plain" }).end(content);
+}
+
+async function startProvider(pages) {
+  const [server, issuer] = await listen();
+  const key = generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" });
+  const api = { scope: "", audience: RESOURCE, accessTokenFormat: "jwt", accessTokenTTL: TOKEN_SECONDS };
+  const provider = new Provider(issuer, {
+    clients: [
+      {
+        client_id: "page",
+        token_endpoint_auth_method: "none",
+        grant_types: ["authorization_code", "refresh_token"],
+        redirect_uris: pages,
+        post_logout_redirect_uris: pages,
+      },
+    ],
+    jwks: { keys: [key] },
+    pkce: { required: () => true },
+    issueRefreshToken: () => true,
+    clientBasedCORS: () => true,
+    features: { resourceIndicators: { useGrantedResource: () => true, getResourceServerInfo: () => api } },
+  });
+  server.on("request", provider.callback());
+  return issuer;
+}
+
+function run(program, args, env) {
+  execFileSync("node", [`node_modules/${program}`, ...args], {
+    env: { ...process.env, ...env },
+    stdio: [0, 2, 2],
+  });
+}
+
+async function picture(page, name) {
+  const directory = process.env.QUORATE_PICTURES;
+  if (!directory) return;
+  for (const [look, colorScheme, width] of [
+    ["phone", "light", 390],
+    ["dark", "dark", 1100],
+    ["light", "light", 1100],
+  ]) {
+    await page.emulateMedia({ colorScheme });
+    await page.setViewportSize({ width, height: 720 });
+    await page.screenshot({
+      path: `${directory}/${name}-${look}.png`,
+      fullPage: true,
+      animations: "disabled",
+    });
+  }
+}
+
+const press = (page, name) => page.getByRole("button", { name, exact: true }).click();
+const see = (page, selector, text) => page.locator(selector).filter({ hasText: text }).waitFor();
+const isLive = (request) => request.method() === "POST" && request.url().endsWith("/v1/live");
+
+async function signIn(browser, address, name) {
+  const page = await (await browser.newContext({ locale: "en-US" })).newPage();
+  page.setDefaultTimeout(120_000);
+  page.on("pageerror", (error) => assert.fail(error));
+  page.on("dialog", () => assert.fail("the text of a user has run"));
+  await page.goto(address);
+  await press(page, "Sign in");
+  await page.locator("[name=login]").fill(name);
+  await page.locator("[name=password]").fill("any");
+  await press(page, "Sign-in");
+  const stream = page.waitForRequest(isLive);
+  await press(page, "Continue");
+  await page.getByLabel("Account name").fill(name);
+  await press(page, "Open account");
+  await see(page, "#total", "€100.00");
+  await see(page, "#entries", "Deposit");
+  return [page, new URL((await stream).url()).origin];
+}
+
+async function send(page, to, amount) {
+  await page.getByLabel("To account").fill(to);
+  await page.getByLabel("Amount").fill(amount);
+  await press(page, "Send");
+}
+
+/** Sends a request from a page, with the token of its user. Returns the status, and the start of the body. */
+function post(page, url, body) {
+  return page.evaluate(
+    async ([url, body]) => {
+      const [, user] = Object.entries(sessionStorage).find(([key]) => key.startsWith("oidc.user:"));
+      const headers = { authorization: `Bearer ${JSON.parse(user).access_token}` };
+      const response = await fetch(url, { method: "POST", headers, body: JSON.stringify(body) });
+      const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+      let text = "";
+      while (!text.includes("}")) text += (await reader.read()).value ?? "}";
+      await reader.cancel();
+      return `${response.status} ${text}`;
+    },
+    [url, body],
+  );
+}
+
+async function reachOnlyOwnMoney(page, node, own, other) {
+  assert.match(await post(page, `${node}/v1/query/balance`, { account: own }), /^200 {"available"/);
+  for (const [route, body] of [
+    ["query/balance", { account: other }],
+    ["query/balance?stale", { account: other }],
+    ["query/statement", { account: other }],
+    ["live/balance", { account: other }],
+    ["live", { x: { statement: { account: other } } }],
+    ["call/transfer", { from: other, to: own, amount: 1 }],
+    ["call/deposit", { account: own, amount: 1 }],
+    ["call/hold", { account: other, amount: 1 }],
+  ]) {
+    assert.match(await post(page, `${node}/v1/${route}`, body), /urn:quorate:forbidden/, route);
+  }
+}
+
+async function useBank(browser) {
+  const [, origin] = await listen(servePage);
+  const issuer = await startProvider([`${origin}/ann/`, `${origin}/bob/`]);
+  await cluster(
+    "start",
+    `[users]\nissuer = "${issuer}"\naudience = "${RESOURCE}"\n[http]\norigins = ["${origin}"]`,
+  );
+  const { urls, leader, token } = await cluster("status");
+  const follower = (leader % 3) + 1;
+  run("typescript/bin/tsc", []);
+  for (const [name, first] of Object.entries({ ann: leader, bob: follower })) {
+    run("vite/bin/vite.js", ["build", "--base", "./", "--outDir", `dist/${name}`, "--logLevel", "warn"], {
+      VITE_NODES: [...urls.slice(first - 1), ...urls.slice(0, first - 1)].join(","),
+      VITE_ISSUER: issuer,
+      VITE_CLIENT_ID: "page",
+      VITE_SCOPE: "openid",
+      VITE_SIGN_IN_PARAMETERS: `resource=${RESOURCE}`,
+    });
+  }
+  const [ann, annsNode] = await signIn(browser, `${origin}/ann/`, "ann");
+  const [bob, bobsNode] = await signIn(browser, `${origin}/bob/`, "bob");
+  assert.deepStrictEqual([annsNode, bobsNode], [urls[leader - 1], urls[follower - 1]]);
+
+  await cluster("kill", (await cluster("status")).leader);
+  await send(ann, "@bob", "12.50");
+  await see(bob, "#total", "€112.50");
+  await see(bob, "#entries", /From @ann.*\+€12\.50/s);
+  await see(ann, "#total", "€87.50");
+  await see(ann, "#send output", "Sent €12.50 to @bob.");
+  const { leader: second } = await cluster("status");
+
+  // When its token expires, a stream goes on with a new one, and the page does not notice.
+  await see(bob, "#connection", "Live");
+  await bob.evaluate(() => {
+    const badge = document.querySelector("#connection");
+    new MutationObserver(() => badge.classList.add("changed")).observe(badge, { childList: true });
+  });
+  const tokenOfNextStream = async () => (await bob.waitForRequest(isLive)).headers().authorization;
+  const renewed = await tokenOfNextStream();
+  const { iat } = JSON.parse(Buffer.from(renewed.split(".")[1], "base64url"));
+  assert.ok(Date.now() / 1000 - iat < TOKEN_SECONDS, "the token is new");
+  await send(ann, "@bob", "7,5");
+  await see(bob, "#total", "€120.00");
+  assert.strictEqual(await bob.locator("#connection.changed").count(), 0);
+
+  await reachOnlyOwnMoney(ann, urls[second - 1], "@ann", "@bob");
+  await reachOnlyOwnMoney(bob, urls[second - 1], "@bob", "@ann");
+  await send(ann, "@bob", "80.01");
+  await see(ann, "#send output", "Only €80.00 available.");
+  await bob.getByLabel("Name of a new account").fill("holiday");
+  await press(bob, "Open");
+  await see(bob, "#accounts", "@holiday");
+  await send(ann, MARKUP, "5");
+  await see(ann, "#send output", `There is no account “${MARKUP}”.`);
+  const opened = await fetch(`${urls[second - 1]}/v1/call/open`, {
+    method: "POST",
+    headers: { authorization: `Bearer ${token}` },
+    body: JSON.stringify({ account: MARKUP }),
+  });
+  assert.strictEqual(opened.status, 200);
+  await send(ann, MARKUP, "5");
+  await see(ann, "#entries", `To ${MARKUP}`);
+  await picture(bob, "bank");
+
+  // Without a majority, no answer is certain.
+  await cluster("kill", second);
+  for (const page of [ann, bob]) await see(page, "#connection", "Disconnected");
+  await see(ann, "#trouble", "may be out of date");
+  await picture(ann, "disconnected");
+  await cluster("restart", second);
+  for (const page of [ann, bob]) await see(page, "#connection", "Live");
+  await see(ann, "#total", "€75.00");
+
+  await press(ann, "Sign out");
+  await press(ann, "Yes, sign me out");
+  await ann.getByRole("button", { name: "Sign in", exact: true }).waitFor();
+  await picture(ann, "sign-in");
+}
+
+async function main() {
+  const browser = await chromium.launch({
+    executablePath: execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim(),
+    // The login page of the provider names a font on the internet.
+    args: ["--no-sandbox", "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"],
+  });
+  try {
+    await useBank(browser);
+  } catch (error) {
+    console.error(error);
+    for (const page of browser.contexts().flatMap((context) => context.pages())) {
+      console.error(`--- ${page.url()}\n${await page.locator("body").innerText()}`);
+    }
+    process.exitCode = 1;
+  } finally {
+    await browser.close();
+  }
+  process.exit();
+}
+main();

@@ -1,0 +1,110 @@
+//! The template `ledger` with its page, in Chromium, with users of a real OpenID Connect provider.
+
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use quorate_protocol::NodeId;
+use quorate_tests::{Cluster, Profile, Settings, quorate_binary};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+use super::super::environment::Environment;
+use super::project::{Project, SOURCES, succeed};
+use super::urls;
+
+fn ledger() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules/ledger")
+}
+
+/// Builds the module, and returns its file.
+fn build_ledger() -> String {
+    let mut build = Command::new(quorate_binary(Profile::current()).unwrap());
+    let report = succeed(build.args(["module", "build", "--output", "json"]).arg(ledger()));
+    serde_json::from_str::<Value>(&report).unwrap()["path"].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn page_passes_the_linter() {
+    let Some(biome) = Environment::install(Environment::biome, "the page") else { return };
+    let mut check = biome.command();
+    check.arg(biome.file("node_modules/@biomejs/biome/bin/biome"));
+    succeed(check.args(["check", "--error-on-warnings"]).current_dir(ledger().join("web")));
+}
+
+#[test]
+#[ignore = "soak"]
+fn compiled_module_says_what_is_open_and_serves_the_users_of_a_script() {
+    let Some(project) = Project::new() else { return };
+    let module = build_ledger();
+    let mut show = Command::new(quorate_binary(Profile::current()).unwrap());
+    let schema = succeed(show.args(["module", "schema", &module, "--output", "json"]));
+    let schema: Value = serde_json::from_str(&schema).unwrap();
+    let calls = ["Command", "Query"].map(|kind| schema["$defs"][kind]["oneOf"].as_array().unwrap());
+    let open = calls.into_iter().flatten().filter(|call| call["x-users"] == true);
+    let open: Vec<_> =
+        open.map(|call| call.get("const").unwrap_or_else(|| &call["required"][0])).collect();
+    assert_eq!(open, ["open", "transfer", "accounts", "balance", "statement"]);
+
+    let script = r#"
+{"command":{"user":"ann","payload":{"json":{"open":{"account":"@a"}}}}}
+{"command":{"user":"ann","payload":{"json":{"deposit":{"account":"@a","amount":1}}},"expect":{"refused":"forbidden"}}}
+{"query":{"user":"bob","payload":{"json":{"balance":{"account":"@a"}}},"expect":{"refused":"forbidden"}}}
+{"query":{"user":{"id":"ann"},"payload":{"json":"accounts"},"expect":{"json":{"@a":{"available":10000,"held":0}}}}}"#;
+    project.write("users.jsonl", script);
+    project.quorate(&["module", "run", &module, "--script", "users.jsonl"]);
+}
+
+/// `web.js` prints a line for each thing that it wants done to the cluster, and waits for a line in return.
+#[tokio::test]
+#[ignore = "soak"]
+async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire() {
+    let Some(environment) = Environment::install(Environment::web, "the page") else { return };
+    let Some(project) = Project::new() else { return };
+    let module = build_ledger();
+    let page = project.path("web");
+    succeed(Command::new("cp").arg("-r").arg(ledger().join("web")).arg(&page));
+    succeed(Command::new("rm").args(["-rf", "node_modules", ".env.local"]).current_dir(&page));
+    symlink(environment.file("node_modules"), page.join("node_modules")).unwrap();
+    project.quorate(&[
+        "generate",
+        "ts",
+        "--exact",
+        "--module",
+        &module,
+        "--out",
+        "web/src/client.ts",
+    ]);
+
+    let mut script = tokio::process::Command::from(environment.command());
+    script.arg(format!("{SOURCES}/web.js")).current_dir(&page).kill_on_drop(true);
+    let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut answers = script.stdin.take().unwrap();
+    let mut requests = BufReader::new(script.stdout.take().unwrap()).lines();
+    let mut cluster: Option<Cluster> = None;
+    while let Some(line) = requests.next_line().await.unwrap() {
+        // The provider prints notices.
+        let Ok(words) = serde_json::from_str::<[String; 2]>(&line) else { continue };
+        let node = || NodeId(words[1].parse().unwrap());
+        match (words[0].as_str(), &mut cluster) {
+            ("start", None) => {
+                let (module, tables) = (module.clone(), words[1].clone());
+                let settings =
+                    Settings { module, tables, secure: true, http: true, ..Settings::default() };
+                cluster = Some(Cluster::start_with(settings).await.unwrap());
+            }
+            ("kill", Some(cluster)) => cluster.kill_node(node()).unwrap(),
+            ("restart", Some(cluster)) => cluster.restart_node(node()).unwrap(),
+            ("status", _) => {}
+            _ => panic!("the script asks for {words:?}"),
+        }
+        let cluster = cluster.as_mut().unwrap();
+        let token = std::fs::read_to_string(cluster.keys().join("billing/token")).unwrap();
+        let mut answer = json!({ "urls": urls(cluster), "token": token.trim() });
+        if words[0] == "status" {
+            answer["leader"] = cluster.wait_for_leader().await.unwrap().0.into();
+        }
+        answers.write_all(format!("{answer}\n").as_bytes()).await.unwrap();
+    }
+    assert!(script.wait().await.unwrap().success(), "the script has printed its error");
+}
