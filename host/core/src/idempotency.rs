@@ -19,6 +19,8 @@ use crate::{keys, levels, query};
 
 /// Commands with a new key are refused while the responses of its lifetime take this many bytes.
 pub const STORED_BYTES_MAX: u64 = 2 << 30;
+/// Larger responses are not kept.
+pub const KEPT_BYTES_MAX: u64 = 16 << 10;
 
 pub(crate) const LIFETIMES: [KeyLifetime; 2] = [KeyLifetime::Minutes, KeyLifetime::Hours];
 

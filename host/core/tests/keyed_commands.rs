@@ -176,6 +176,20 @@ fn new_key_is_refused_at_the_limit_of_its_lifetime() {
 }
 
 #[test]
+fn users_get_half_of_the_room_for_responses() {
+    let mut machine = Machine::new();
+    let mut half_full = (*machine.state).clone();
+    let ledger = KeyLedger { bytes: STORED_BYTES_MAX / 2, ..KeyLedger::default() };
+    half_full.0.insert(keys::key_ledger(KeyLifetime::Hours), ledger.to_bytes().into());
+    let of_user =
+        Operation::UserCommand { header: header(1), user: "{}".into(), payload: script(&[]) };
+    let entry = machine.next_entry(vec![of_user, hello(2)]);
+    let half_full: Arc<dyn StateView> = Arc::new(half_full);
+    let results = apply(&half_full, &machine.modules, 6, &entry).unwrap().results;
+    assert_eq!(results, [OperationResult::NoRoom(Shortage::Keys), success(6, b"!")]);
+}
+
+#[test]
 fn full_disks_allow_only_repeats_and_commands_that_free_space() {
     let mut machine = Machine::new();
     let store = || keyed(header(1), &[put(b"a", b"1")]);

@@ -21,13 +21,13 @@ use tokio::sync::{Notify, OnceCell, mpsc, watch};
 
 use crate::module_queries::{Asker, Queries};
 
-mod memory;
 mod range_index;
 mod rounds;
+mod shares;
 
-use memory::MemoryBudget;
-pub use memory::Reservation;
 use rounds::{Message, Rounds};
+use shares::MemoryBudget;
+pub use shares::{Reservation, Share};
 
 /// Interval at which a node with subscriptions checks that it has the leader's data.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(2);
@@ -115,21 +115,23 @@ impl LiveQueries {
     }
 
     /// Reserves memory for data of so many queries. Returns `None` if there is no room.
-    pub fn reserve(&self, bytes: usize, queries: usize) -> Option<Reservation> {
-        self.shared.memory.reserve(bytes, queries)
+    pub fn reserve(&self, share: &Share, bytes: usize, queries: usize) -> Option<Reservation> {
+        self.shared.memory.reserve(share, bytes, queries)
     }
 
     /// Subscribes to queries that were encoded for `module`. Each payload has a number that its answers repeat.
     pub fn subscribe(
         &self,
         asker: Asker,
+        share: Share,
         module: ModuleHash,
         payloads: Vec<(usize, Vec<u8>)>,
     ) -> Subscription {
         let id = self.shared.last_id.fetch_add(1, Ordering::Relaxed);
         self.shared.subscriptions.fetch_add(1, Ordering::Relaxed);
         let mailbox = Arc::<Mailbox>::default();
-        let message = Message::Subscribe { id, asker, module, payloads, mailbox: mailbox.clone() };
+        let message =
+            Message::Subscribe { id, asker, share, module, payloads, mailbox: mailbox.clone() };
         // If the task has ended, the node is stopping.
         let _ = self.messages.send(message);
         Subscription { id, mailbox, live: self.clone() }
@@ -182,7 +184,7 @@ pub struct Update {
 pub enum End {
     /// Encode the queries for the new module, and subscribe again.
     ModuleChanged,
-    /// The queries have exceeded their time twice.
+    /// The queries have exceeded their time twice in a minute.
     TooSlow,
     NoMemory,
 }
@@ -197,8 +199,17 @@ struct Mailbox {
 struct Content {
     update: Option<Update>,
     end: Option<End>,
-    /// False before the first answers, and while a query waits to run again.
-    is_current: bool,
+    progress: Progress,
+}
+
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// The task does not know the subscription yet.
+    #[default]
+    New,
+    /// A query has waited for its run since this time.
+    Waiting(Instant),
+    Current,
 }
 
 /// Dropping it unsubscribes.
@@ -228,12 +239,20 @@ impl Subscription {
         content.update.take().map(Ok).or_else(|| content.end.map(Err))
     }
 
+    /// Returns the time since which a query has waited for its run, if one waits.
+    pub fn waiting_since(&self) -> Option<Instant> {
+        match self.mailbox.content.lock().progress {
+            Progress::Waiting(since) => Some(since),
+            Progress::New | Progress::Current => None,
+        }
+    }
+
     /// Returns an index up to which the answers of all updates so far are unchanged, if one is known.
     pub fn unchanged_until(&self) -> Option<u64> {
         // A round fills the mailboxes before it stores its index, so read them in the other order.
         let index = self.live.shared.index.load(Ordering::Acquire);
         let content = self.mailbox.content.lock();
-        (content.is_current && content.update.is_none()).then_some(index)
+        (content.progress == Progress::Current && content.update.is_none()).then_some(index)
     }
 }
 

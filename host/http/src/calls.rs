@@ -75,6 +75,12 @@ pub(crate) async fn call(api: &Api, request: &ApiRequest<'_>) -> Result<Response
         leader.request(sender.connection().as_deref(), expired, &request, make_message).await;
     let result = match result {
         Ok(LeaderAnswer { index, outcome }) => {
+            if let Some(user) = sender.user()
+                && let Outcome::Success { payload } | Outcome::ApplicationError { payload, .. } =
+                    &outcome
+            {
+                api.users.quotas.count_response(user, payload.len());
+            }
             // Only these outcomes come from a look at the idempotency key.
             if index > 0 || outcome == Outcome::Conflict {
                 let payload = success_for(sender, cluster, outcome).await;
@@ -121,6 +127,10 @@ pub(crate) async fn query(api: &Api, request: &ApiRequest<'_>) -> Result<Respons
         Some(other) => {
             return Err(Problem::invalid(format!("`?{other}` is unknown; there is `?stale`")));
         }
+    };
+    let _turn = match sender.user() {
+        Some(user) => Some(api.users.quotas.turn_for_query(user).await),
+        None => None,
     };
     let result = if is_stale {
         match cluster.encode(&request).await {

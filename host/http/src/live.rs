@@ -10,7 +10,7 @@ use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use quorate_core::records::half_hash;
 use quorate_engine::PayloadKind;
-use quorate_gateway::live_queries::{End, Reservation, Subscription, Update};
+use quorate_gateway::live_queries::{End, Reservation, Share, Subscription, Update};
 use quorate_runtime::drive::Instant;
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -33,6 +33,8 @@ const SUBSCRIBE_TIME_MAX: Duration = Duration::from_secs(5);
 const ENCODE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// A silent stream gets a comment after this time. Clients expect one within five seconds.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(4);
+/// A stream whose queries wait this long for their run ends, so that its reader does not trust old answers.
+const WAITING_TIME_MAX: Duration = Duration::from_secs(10);
 const CUT_OFF: &str = "no leader confirms that this node has the newest data; use another node";
 
 pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Response, Problem> {
@@ -47,19 +49,19 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     let queries = read_queries(sender, name, body)?;
     let of_user = sender.user().map(|user| api.users.quotas.take(user, Use::Stream)).transpose()?;
     let of_stream = started.streams.take_place(&api)?;
-    let of_queries = Arc::clone(&started.live_places).try_acquire_many_owned(queries.len() as u32);
-    let of_queries = of_queries.map_err(|_| {
-        let limit = api.options.live_queries_max;
-        too_many(&api, &format!("this node serves at most {limit}; see `http.live-queries-max`"))
-    })?;
+    let of_queries = take_places(&api, sender, queries.len())?;
+    let share = match sender.user() {
+        Some(user) => api.users.quotas.live_share(user),
+        None => Share::of_client(api.driver.now()),
+    };
     // The stream keeps the JSON, and the task keeps the payloads.
-    let memory = reserve(&api, 2 * body.len(), queries.len())?;
+    let memory = reserve(&api, &share, 2 * body.len(), queries.len())?;
     tokio::select! {
         biased;
         () = started.cluster.live_queries.catch_up() => {}
         () = api.after(SUBSCRIBE_TIME_MAX, Duration::ZERO) => return Err(api.gave_up(CUT_OFF)),
     }
-    let (subscription, refusals) = subscribe(&api, sender, &queries).await?;
+    let (subscription, refusals) = subscribe(&api, sender, &share, &queries).await?;
     if let (Some(_), [(_, problem)]) = (name, &refusals[..]) {
         return Err(problem.clone());
     }
@@ -67,6 +69,7 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         check_rights_at: api.driver.now() + RIGHTS_INTERVAL,
         api,
         sender: sender.clone(),
+        share,
         queries,
         subscription,
         refusals,
@@ -91,6 +94,20 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     let mut response = (headers, Body::from_stream(events)).into_response();
     response.extensions_mut().insert(Detached);
     Ok(response)
+}
+
+/// Takes a place for each query. Users leave an eighth of all places to clients.
+fn take_places(
+    api: &Api,
+    sender: &Sender,
+    queries: usize,
+) -> Result<OwnedSemaphorePermit, Problem> {
+    let (places, limit) = (&api.started()?.live_places, api.options.live_queries_max);
+    let left = if sender.user().is_some() { limit / 8 } else { 0 };
+    let taken = Arc::clone(places).try_acquire_many_owned(queries as u32).ok();
+    taken.filter(|_| places.available_permits() >= left).ok_or_else(|| {
+        too_many(api, &format!("this node serves at most {limit}; see `http.live-queries-max`"))
+    })
 }
 
 struct Query {
@@ -130,6 +147,7 @@ type Refusals = Vec<(usize, Problem)>;
 async fn subscribe(
     api: &Api,
     sender: &Sender,
+    share: &Share,
     queries: &[Query],
 ) -> Result<(Subscription, Refusals), Problem> {
     let cluster = &api.started()?.cluster;
@@ -152,7 +170,10 @@ async fn subscribe(
             if active()? != module {
                 return Err("the module has changed".to_owned());
             }
-            Ok((cluster.live_queries.subscribe(sender.asker(), module.0, payloads), refusals))
+            Ok((
+                cluster.live_queries.subscribe(sender.asker(), share.clone(), module.0, payloads),
+                refusals,
+            ))
         };
         match attempt.await {
             Ok(subscribed) => return Ok(subscribed),
@@ -162,8 +183,8 @@ async fn subscribe(
     }
 }
 
-fn reserve(api: &Api, bytes: usize, queries: usize) -> Result<Reservation, Problem> {
-    api.started()?.cluster.live_queries.reserve(bytes, queries).ok_or_else(|| no_memory(api))
+fn reserve(api: &Api, share: &Share, bytes: usize, queries: usize) -> Result<Reservation, Problem> {
+    api.started()?.cluster.live_queries.reserve(share, bytes, queries).ok_or_else(|| no_memory(api))
 }
 
 fn no_memory(api: &Api) -> Problem {
@@ -177,6 +198,7 @@ fn too_many(api: &Api, detail: &str) -> Problem {
 struct LiveStream {
     api: Arc<Api>,
     sender: Sender,
+    share: Share,
     queries: Vec<Query>,
     subscription: Subscription,
     /// They are sent with the first answers of the subscription.
@@ -224,6 +246,12 @@ impl LiveStream {
         if now >= cut_off_at {
             return Err(unavailable(CUT_OFF));
         }
+        if self.subscription.waiting_since().is_some_and(|since| now >= since + WAITING_TIME_MAX) {
+            return Err(too_many(
+                api,
+                "the queries of this stream have waited too long for their run",
+            ));
+        }
         match &self.sender {
             Sender::User(user) => {
                 let left =
@@ -259,7 +287,7 @@ impl LiveStream {
             Ok(update) => self.event(update).await,
             Err(End::ModuleChanged) => {
                 (self.subscription, self.refusals) =
-                    subscribe(&self.api, &self.sender, &self.queries).await?;
+                    subscribe(&self.api, &self.sender, &self.share, &self.queries).await?;
                 Ok(None)
             }
             Err(End::NoMemory) => Err(no_memory(&self.api)),
@@ -267,7 +295,7 @@ impl LiveStream {
                 StatusCode::UNPROCESSABLE_ENTITY,
                 "too-slow",
                 "the queries take too long",
-                "the queries of this stream have needed more than two seconds, twice",
+                "the queries of this stream have needed more than two seconds, twice in a minute",
             )),
         }
     }
@@ -287,9 +315,7 @@ impl LiveStream {
             let convert = || async {
                 let _converting = streams.conversions.acquire().await;
                 let json = answer_json(cluster, &self.sender, index, answer.outcome.clone()).await;
-                // In JSON, the end of a line is only white space. In an event, it would end the data.
-                json.map(|json| json.trim().replace(['\n', '\r'], " "))
-                    .map_err(|it| self.json_of(it))
+                json.map(|json| one_line(&json)).map_err(|it| self.json_of(it))
             };
             let json = answer.json.get_or_init(convert).await;
             self.queries[position].write_if_changed(json, &mut data);
@@ -298,7 +324,7 @@ impl LiveStream {
         if data.is_empty() {
             return Ok(None);
         }
-        self.event_memory = Some(reserve(&api, data.len(), self.queries.len())?);
+        self.event_memory = Some(reserve(&api, &self.share, data.len(), self.queries.len())?);
         Ok(Some(match data.strip_prefix(',') {
             Some(fields) => format!("id: {index}\ndata: {{{fields}}}\n\n"),
             None => format!("id: {index}\n{data}\n\n"),
@@ -306,8 +332,13 @@ impl LiveStream {
     }
 
     fn json_of(&self, problem: Problem) -> String {
-        serde_json::to_string(&self.sender.visible(problem)).expect("a problem has JSON")
+        one_line(&serde_json::to_string(&self.sender.visible(problem)).expect("a problem has JSON"))
     }
+}
+
+/// In JSON, the end of a line is only white space. In an event, it would end the data.
+fn one_line(json: &str) -> String {
+    json.trim().replace(['\n', '\r'], " ")
 }
 
 impl Query {

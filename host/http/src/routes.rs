@@ -2,6 +2,7 @@
 //!
 //! This is a `match` and not a router, because the layers and extractors of a router cost more than the rest of a call.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,9 +122,9 @@ fn consider_earlier_attempts(response: &mut Response) {
 }
 
 /// Returns the bearer token of a request.
-fn token(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+fn token(headers: &HeaderMap) -> Option<Cow<'_, str>> {
+    let (scheme, token) = headers.get(header::AUTHORIZATION)?.as_bytes().split_at_checked(7)?;
+    scheme.eq_ignore_ascii_case(b"bearer ").then(|| String::from_utf8_lossy(token.trim_ascii()))
 }
 
 /// Refuses senders with a wrong token, and web pages except those that the operator has allowed. Limits the time of
@@ -131,8 +132,9 @@ fn token(headers: &HeaderMap) -> Option<&str> {
 async fn check_sender(api: &Arc<Api>, head: &Parts, body: Incoming, is_surplus: bool) -> Response {
     let ApiOptions { own_name, origins, clients, .. } = &api.options;
     let token = token(&head.headers);
+    let token = token.as_deref();
     let caller = clients(token);
-    let is_test_user = token.is_some_and(|token| api.users.is_test_token(token));
+    let is_test_user = token.is_some_and(|token| api.users.is_for_tests(token));
     // Without keys, a node accepts every token. And every page knows those of test users.
     let has_own_token = token.is_some() && caller != Ok(None) && !is_test_user;
     if let Err(problem) = cors::check_page(&head.headers, has_own_token, own_name, origins) {

@@ -30,6 +30,8 @@ const TOKEN_BYTES_MAX: usize = 8 << 10;
 /// The clocks of the provider and of this node may differ by so many seconds.
 const CLOCK_TOLERANCE_S: u64 = 60;
 const TEST_TOKEN_PREFIX: &str = "dev:";
+/// The Base64 of `{"`.
+const JWT_PREFIX: &str = "eyJ";
 
 /// The default accepts no users.
 #[derive(Debug, Clone, Default)]
@@ -121,8 +123,13 @@ impl Users {
         }
     }
 
-    pub(crate) fn is_test_token(&self, token: &str) -> bool {
-        self.accepts_test_users && token.starts_with(TEST_TOKEN_PREFIX)
+    /// Returns true if this node has test users, and the token is meant for a user. Such a node trusts all other
+    /// tokens, and a mistake must not make a user a client.
+    pub(crate) fn is_for_tests(&self, token: &str) -> bool {
+        let starts_with = |prefix: &str| {
+            token.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+        };
+        self.accepts_test_users && (starts_with(TEST_TOKEN_PREFIX) || starts_with(JWT_PREFIX))
     }
 
     /// Returns true if a token that no client has may be that of a user.
@@ -132,8 +139,10 @@ impl Users {
 
     /// Checks a token. May wait a few seconds for new keys of the provider.
     pub(crate) async fn identify(&self, token: &str) -> Result<User, Problem> {
-        if self.is_test_token(token) {
-            return User::for_tests(&token[TEST_TOKEN_PREFIX.len()..]);
+        if self.is_for_tests(token) {
+            return User::for_tests(token.strip_prefix(TEST_TOKEN_PREFIX).ok_or_else(|| {
+                Problem::unauthorized("this node has only test users, such as `dev:ann`")
+            })?);
         }
         let Some((provider, keys)) = &self.provider else {
             return Err(Problem::unauthorized("this node accepts no users"));

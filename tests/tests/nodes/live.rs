@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_core::stored_modules::hash_of;
 use quorate_gateway::genesis::Genesis;
-use quorate_gateway::live_queries::{End, Subscription};
+use quorate_gateway::live_queries::{End, Share, Subscription};
 use quorate_gateway::module_queries::Asker;
 use quorate_http::users::UserOptions;
 use quorate_http::{ApiLimits, ApiOptions, SimulatedApi};
@@ -111,7 +111,8 @@ fn ending(event: &Event) -> (&str, Option<u64>) {
 
 fn subscribe(host: &Host, payloads: impl Iterator<Item = String>) -> Subscription {
     let payloads = payloads.map(|text| format!("{text:?}").into_bytes()).enumerate().collect();
-    host.group.live_queries().subscribe(Asker::Client(None), hash_of(&till(true)), payloads)
+    let share = Share::of_client(host.driver.now());
+    host.group.live_queries().subscribe(Asker::Client(None), share, hash_of(&till(true)), payloads)
 }
 
 /// Returns the next answer of the first query.
@@ -267,6 +268,7 @@ async fn requests_beyond_the_limits_are_refused() {
     for body in [&queries(65), "{}", "[]", ""] {
         assert_eq!(api.open("/v1/live", "", body).await.status, 400, "{body}");
     }
+    assert_eq!(api.open("/v1/live", ANN, &queries(64)).await.status, 503);
     let full = api.open("/v1/live", "", &queries(64)).await;
     let refused = api.open("/v1/live", "", &queries(LIVE_QUERIES_MAX - 63)).await;
     assert_eq!(refused.problem().await.unwrap()["type"], "urn:quorate:too-many-live-queries");
@@ -307,6 +309,34 @@ async fn large_subscriptions_end_at_the_limit_of_memory_and_small_ones_go_on() {
     assert_eq!(next_answer(&small).await, Outcome::Success { payload: b"0".into() });
     drop(unread);
     assert_eq!(large(8).next().await.unwrap().answers.len(), 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn user_has_a_share_of_the_memory() {
+    let cluster = start(true).await;
+    let host = follower(&cluster).await;
+    let large = |share: &Share, count: usize| {
+        let payloads = (0..count).map(|n| (n, format!("\"l{n}\"").into_bytes())).collect();
+        let user = Asker::User(format!(r#"{{"id":"{count}","claims":{{}}}}"#).into());
+        host.group.live_queries().subscribe(user, share.clone(), hash_of(&till(true)), payloads)
+    };
+    let (ann, bob) = (Share::of_user(host.driver.now()), Share::of_user(host.driver.now()));
+    let unread = large(&ann, 60);
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(large(&ann, 8).next().await.unwrap_err(), End::NoMemory);
+    assert_eq!(large(&bob, 8).next().await.unwrap().answers.len(), 8);
+    assert_eq!(unread.next().await.unwrap().answers.len(), 60);
+}
+
+#[tokio::test(start_paused = true)]
+async fn token_that_is_meant_for_a_user_never_makes_a_client() {
+    let cluster = start(true).await;
+    let api = Api::of(follower(&cluster).await);
+    let header = |token| format!("Authorization: Bearer {token}\r\n");
+    assert_eq!(api.watch("w", &header("dev:jürgen")).await.1["id"], "jürgen");
+    for token in ["Dev:ann", "dev:", "eyJhbGciOiJSUzI1NiJ9.e30.c2ln"] {
+        assert_eq!(api.open("/v1/live/c", &header(token), "").await.status, 401, "{token}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,14 +8,12 @@ use quorate_protocol::v2::KeyLifetime;
 use super::commands::AllowedChange;
 use super::{EarlyExit, EntryExecutor};
 use crate::entry::KeyedCommandHeader;
-use crate::idempotency::{self, KeyLedger, LIFETIMES, STORED_BYTES_MAX};
+use crate::idempotency::{self, KEPT_BYTES_MAX, KeyLedger, LIFETIMES, STORED_BYTES_MAX};
 use crate::records::{self, CachedResponse, Record as _};
 use crate::result::{OperationResult, Refusal, Response, Shortage};
 use crate::state::{Fault, Visit, key_after};
 use crate::{keys, levels};
 
-/// Larger responses are not kept.
-const KEPT_BYTES_MAX: u64 = 16 << 10;
 /// Number of expired responses that a command deletes. It adds one, so their number shrinks.
 const DELETED_PER_COMMAND: usize = 4;
 /// Number of expired responses of each lifetime that `ExpireKeys` deletes.
@@ -62,7 +60,9 @@ impl EntryExecutor<'_> {
         }
         self.check_payload(payload.len())?;
         self.check_budget()?;
-        if ledger.bytes >= STORED_BYTES_MAX {
+        // Users leave half of the room to clients.
+        let bytes_max = if user.is_some() { STORED_BYTES_MAX / 2 } else { STORED_BYTES_MAX };
+        if ledger.bytes >= bytes_max {
             return Err(Shortage::Keys.into());
         }
         // The stored response takes space. But clients must be able to delete data from a full disk.

@@ -21,21 +21,16 @@ use quorate_runtime::metrics::observe;
 use tokio::sync::{OnceCell, mpsc};
 
 use super::range_index::RangeIndex;
-use super::{Answer, End, LiveQueryDeps, Mailbox, Reservation, Shared, Update};
+use super::shares::TOO_SLOW_PAUSE;
+use super::{Answer, End, LiveQueryDeps, Mailbox, Progress, Reservation, Share, Shared, Update};
 use crate::module_queries::{Asker, QueryBatch};
 
 /// Shortest time from the start of a round to the start of the next.
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// After this time a round begins no further turn, and the next round takes a newer view.
 const ROUND_TIME: Duration = Duration::from_millis(50);
-/// A subscription gets at most one part in so many of the time.
-const TIME_PARTS: u32 = 10;
-/// It may be ahead of its part by this much. So a thread that was not scheduled for a moment delays no answer.
-const TIME_CREDIT: Duration = Duration::from_millis(500);
 /// After this time a turn begins no further query, and counts as too slow.
 const TURN_TIME_MAX: Duration = Duration::from_secs(2);
-/// Pause after a turn that was too slow.
-const TOO_SLOW_PAUSE: Duration = Duration::from_secs(1);
 /// Memory for a range apart from its keys, with its entry in the index.
 const RANGE_BYTES: usize = 128;
 
@@ -46,6 +41,7 @@ pub(super) enum Message {
     Subscribe {
         id: u64,
         asker: Asker,
+        share: Share,
         module: ModuleHash,
         payloads: Vec<(usize, Vec<u8>)>,
         mailbox: Arc<Mailbox>,
@@ -69,14 +65,12 @@ pub(super) struct Rounds {
 
 struct Subscriber {
     asker: Asker,
+    share: Share,
     module: ModuleHash,
     queries: Vec<Query>,
     mailbox: Arc<Mailbox>,
     is_queued: bool,
     has_answers: bool,
-    was_too_slow: bool,
-    /// The subscriber has used its part of the time up to here.
-    used_until: Instant,
 }
 
 struct Query {
@@ -159,23 +153,22 @@ impl Rounds {
 
     fn handle(&mut self, message: Message) {
         match message {
-            Message::Subscribe { id, asker, module, payloads, mailbox } => {
+            Message::Subscribe { id, asker, share, module, payloads, mailbox } => {
                 let queries =
                     payloads.into_iter().map(|(n, payload)| Query::new(n, &asker, payload));
                 let queries: Vec<_> = queries.collect();
                 self.deps.metrics.live_queries.inc_by(queries.len() as i64);
-                let subscriber = Subscriber {
+                let mut subscriber = Subscriber {
                     asker,
+                    share,
                     module,
                     queries,
                     mailbox,
-                    is_queued: true,
+                    is_queued: false,
                     has_answers: false,
-                    was_too_slow: false,
-                    used_until: self.deps.driver.now(),
                 };
+                subscriber.enqueue(id, &mut self.queue, self.deps.driver.now());
                 self.subscribers.insert(id, subscriber);
-                self.queue.push_back(id);
             }
             Message::Unsubscribe { id } => drop(self.remove(id)),
         }
@@ -208,11 +201,12 @@ impl Rounds {
     }
 
     fn mark(&mut self, changes: &Changes) {
+        let now = self.deps.driver.now();
         match changes {
             Changes::Everything => {
                 for (id, subscriber) in &mut self.subscribers {
                     subscriber.queries.iter_mut().for_each(|query| query.is_marked = true);
-                    subscriber.enqueue(*id, &mut self.queue);
+                    subscriber.enqueue(*id, &mut self.queue, now);
                 }
             }
             Changes::Keys(keys) => {
@@ -221,7 +215,7 @@ impl Rounds {
                     let query = &mut subscriber.queries[position];
                     if !query.is_marked && query.reads.contains_any(keys) {
                         query.is_marked = true;
-                        subscriber.enqueue(id, &mut self.queue);
+                        subscriber.enqueue(id, &mut self.queue, now);
                     }
                 }
             }
@@ -237,7 +231,7 @@ impl Rounds {
             && let Some(id) = self.queue.pop_front()
         {
             let Some(subscriber) = self.subscribers.get_mut(&id) else { continue };
-            if subscriber.used_until > now + TIME_CREDIT {
+            if subscriber.share.must_wait(now) {
                 waiting.push(id);
                 continue;
             }
@@ -245,16 +239,11 @@ impl Rounds {
                 .run_marked(subscriber, &mut self.too_slow)
                 .and_then(|runs| round.deliver(id, subscriber, runs, &mut self.index));
             let turn_began = std::mem::replace(&mut now, driver.now());
-            subscriber.used_until =
-                subscriber.used_until.max(now) + (now - turn_began) * TIME_PARTS;
+            subscriber.share.count_turn(turn_began, now);
             match turn {
                 Ok(()) => {}
                 Err(Obstacle::Busy) => waiting.push(id),
-                Err(Obstacle::TooSlow) if !subscriber.was_too_slow => {
-                    subscriber.was_too_slow = true;
-                    subscriber.used_until = now + TIME_CREDIT + TOO_SLOW_PAUSE;
-                    waiting.push(id);
-                }
+                Err(Obstacle::TooSlow) if subscriber.share.forgive(now) => waiting.push(id),
                 Err(Obstacle::TooSlow) => self.end(id, End::TooSlow),
                 Err(Obstacle::End(end)) => self.end(id, end),
             }
@@ -271,9 +260,9 @@ impl Rounds {
 }
 
 impl Subscriber {
-    fn enqueue(&mut self, id: u64, queue: &mut VecDeque<u64>) {
+    fn enqueue(&mut self, id: u64, queue: &mut VecDeque<u64>, now: Instant) {
         if !std::mem::replace(&mut self.is_queued, true) {
-            self.mailbox.content.lock().is_current = false;
+            self.mailbox.content.lock().progress = Progress::Waiting(now);
             queue.push_back(id);
         }
     }
@@ -309,7 +298,7 @@ impl Round<'_> {
             if driver.now() > deadline || too_slow.contains_key(&query.identity) {
                 return Err(Obstacle::TooSlow);
             }
-            let run = self.run(&subscriber.asker, query);
+            let run = self.run(subscriber, query);
             if matches!(run, Err(Obstacle::TooSlow)) {
                 too_slow.insert(query.identity, driver.now() + TOO_SLOW_PAUSE);
             }
@@ -318,12 +307,12 @@ impl Round<'_> {
         Ok(runs)
     }
 
-    fn run(&mut self, asker: &Asker, query: &Query) -> Result<Run, Obstacle> {
+    fn run(&mut self, subscriber: &Subscriber, query: &Query) -> Result<Run, Obstacle> {
         if let Some(run) = self.runs.get(&query.identity) {
             return Ok(run.clone());
         }
         self.deps.metrics.live_query_runs.inc();
-        let outcome = self.batch.answer(None, asker, &query.payload);
+        let outcome = self.batch.answer(None, &subscriber.asker, &query.payload);
         let reads = Arc::new(self.batch.take_reads());
         let (kind, code, payload) = match &outcome {
             Outcome::Success { payload } => (0, 0, &payload[..]),
@@ -337,7 +326,7 @@ impl Round<'_> {
         let mut hasher = blake3::Hasher::new();
         let answer_hash =
             hasher.update(&[kind]).update(&code.to_le_bytes()).update(payload).finalize();
-        let memory = self.shared.memory.reserve(payload.len(), 1);
+        let memory = self.shared.memory.reserve(&subscriber.share, payload.len(), 1);
         let answer = Arc::new(Answer { outcome, json: OnceCell::new(), memory });
         let run = Run { answer, answer_hash: answer_hash.into(), reads };
         self.runs.insert(query.identity, run.clone());
@@ -362,7 +351,8 @@ impl Round<'_> {
                 let bytes =
                     ranges.map(|(start, end)| RANGE_BYTES + 2 * start.len() + end.len()).sum();
                 query.reads_memory.take();
-                query.reads_memory = Some(self.shared.memory.reserve(bytes, 1).ok_or(NO_MEMORY)?);
+                let memory = self.shared.memory.reserve(&subscriber.share, bytes, 1);
+                query.reads_memory = Some(memory.ok_or(NO_MEMORY)?);
                 index.remove((id, position), &query.reads);
                 index.insert((id, position), &reads);
                 query.reads = reads;
@@ -378,7 +368,7 @@ impl Round<'_> {
         subscriber.is_queued = false;
         let is_first = !std::mem::replace(&mut subscriber.has_answers, true);
         let mut content = subscriber.mailbox.content.lock();
-        content.is_current = true;
+        content.progress = Progress::Current;
         if is_first || !changed.is_empty() {
             let mut answers = content.update.take().map(|it| it.answers).unwrap_or_default();
             answers.extend(changed);

@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use parking_lot::Mutex;
+use quorate_core::idempotency::KEPT_BYTES_MAX;
+use quorate_gateway::live_queries::Share;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{Metrics, Reason, Slug};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::User;
 use crate::limits::ApiLimits;
@@ -15,6 +18,10 @@ use crate::problem::Problem;
 
 /// A user may send the commands of this time at once.
 const BURST: Duration = Duration::from_secs(1);
+/// So many bytes of a stored response count as another command. Otherwise one user could fill their store.
+const BYTES_PER_COMMAND: u64 = 1 << 10;
+/// Further queries of a user wait. Otherwise one user's slow queries could take all threads of the leader.
+const RUNNING_QUERIES_MAX: usize = 2;
 
 /// Limits of one user on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +70,8 @@ struct Usage {
     held: [usize; 2],
     /// The user has sent the commands that are allowed up to this time.
     commands_until: Instant,
+    queries: Arc<Semaphore>,
+    live_share: Share,
 }
 
 /// A request or stream counts until this is dropped.
@@ -122,6 +131,26 @@ impl Quotas {
         Ok(())
     }
 
+    /// Counts the response to a command, which the cluster stores.
+    pub(crate) fn count_response(&self, user: &User, bytes: usize) {
+        let (now, rate) = (self.driver.now(), self.limits.commands_per_second);
+        let commands = (bytes as u64).min(KEPT_BYTES_MAX) / BYTES_PER_COMMAND;
+        let mut table = self.table.lock();
+        let usage = table.usage(user, now);
+        usage.commands_until = usage.commands_until.max(now) + BURST * commands as u32 / rate;
+    }
+
+    /// Waits until the user may run another query.
+    pub(crate) async fn turn_for_query(&self, user: &User) -> OwnedSemaphorePermit {
+        let queries = Arc::clone(&self.table.lock().usage(user, self.driver.now()).queries);
+        queries.acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    /// Returns the share that all live streams of the user have together.
+    pub(crate) fn live_share(&self, user: &User) -> Share {
+        self.table.lock().usage(user, self.driver.now()).live_share.clone()
+    }
+
     fn too_many(&self, detail: &str) -> Problem {
         let title = "the user has sent too many requests";
         self.refuse(StatusCode::TOO_MANY_REQUESTS, "too-many-requests", title, detail)
@@ -143,12 +172,17 @@ impl Quotas {
 impl Table {
     fn usage(&mut self, user: &User, now: Instant) -> &mut Usage {
         if self.users.len() >= self.sweep_at {
-            self.users.retain(|_, usage| usage.held != [0; 2] || usage.commands_until > now);
+            self.users.retain(|_, usage| {
+                usage.held != [0; 2] || usage.commands_until > now || usage.live_share.has_debt(now)
+            });
             self.sweep_at = 64 + 2 * self.users.len();
         }
-        self.users
-            .entry(Arc::clone(&user.id))
-            .or_insert(Usage { held: [0; 2], commands_until: now })
+        self.users.entry(Arc::clone(&user.id)).or_insert_with(|| Usage {
+            held: [0; 2],
+            commands_until: now,
+            queries: Arc::new(Semaphore::new(RUNNING_QUERIES_MAX)),
+            live_share: Share::of_user(now),
+        })
     }
 }
 
@@ -164,6 +198,8 @@ impl Drop for Place {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     fn quotas() -> Arc<Quotas> {
@@ -189,6 +225,18 @@ mod tests {
         assert_eq!(admitted("ann"), 5);
         tokio::time::sleep(Duration::from_secs(60)).await;
         assert_eq!(admitted("ann"), 20);
+        quotas.count_response(&user("cem"), 15 << 10);
+        assert_eq!(admitted("cem"), 5);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn third_query_of_a_user_waits() {
+        let quotas = quotas();
+        let turn = |id| quotas.turn_for_query(&user(id)).now_or_never();
+        let (first, second) = (turn("ann"), turn("ann"));
+        assert!(second.is_some() && turn("ann").is_none() && turn("bob").is_some());
+        drop(first);
+        assert!(turn("ann").is_some());
     }
 
     #[tokio::test(start_paused = true)]
