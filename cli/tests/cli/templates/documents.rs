@@ -172,12 +172,12 @@ fn readme_replaces_a_module() {
         return;
     }
     let readme = document("README.md");
-    // The CLI is already built, and the cluster needs no second shell.
-    let start = script(&readme).replacen("cargo install --locked --path cli", "", 1).replacen(
-        "quorate dev --watch",
-        "quorate dev --watch --offline > ../dev.log &",
-        1,
-    );
+    // The CLI is already built, the tests of the packages run the built-in counter, and the cluster needs no
+    // second shell.
+    let start = script(&readme)
+        .replacen("cargo install --locked --path cli", "", 1)
+        .replacen("quorate dev --module counter", "", 1)
+        .replacen("quorate dev --watch", "quorate dev --watch --offline > ../dev.log &", 1);
     let blocks = code_blocks(&readme);
     let console = blocks.iter().find(|block| block.kind == "console").unwrap();
     let (call, response) = console.text.strip_prefix("$ ").unwrap().split_once('\n').unwrap();

@@ -1,5 +1,5 @@
 //! Installs each package outside the repository and without Rust, and runs the commands of
-//! docs/install.md and docs/containers.md.
+//! README.md, docs/install.md and docs/containers.md.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -93,11 +93,14 @@ fn section(page: &str, title: &str) -> String {
     commands(page, title, &mut String::new())
 }
 
-/// Returns a script that starts `dev`, calls it as in "Try it", and ends it with Ctrl-C.
+fn readme() -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md")).unwrap()
+}
+
+/// Returns a script that starts `dev`, calls it as the README does, and ends it with Ctrl-C.
 fn first_call(dev: &str, check: &str) -> String {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/install.md");
-    let page = fs::read_to_string(page).unwrap();
-    let mut console = page.split_once("```console\n$ ").unwrap().1.lines();
+    let readme = readme();
+    let mut console = readme.split_once("```console\n$ ").unwrap().1.lines();
     let (call, answer) = (console.next().unwrap(), console.next().unwrap());
     format!("start_dev {dev}\n[ \"$({call})\" = '{answer}' ]\n{check}\ninterrupt_dev\n")
 }
@@ -105,7 +108,9 @@ fn first_call(dev: &str, check: &str) -> String {
 /// `licenses` is the directory in which the package installs them.
 fn package_works(kind: &str, tools: &[&str], title: &str, licenses: &str) {
     let Some(machine) = Machine::with_package(kind, tools) else { return };
-    let first_call = first_call(&section("install.md", "Try it"), "check_no_wrapper");
+    let dev = section("install.md", "Try it");
+    assert!(readme().contains(dev.trim()), "the README begins with another command than {dev}");
+    let first_call = first_call(&dev, "check_no_wrapper");
     machine.run(&section("install.md", title), &format!("{first_call}check_licenses {licenses}"));
 }
 
@@ -132,9 +137,13 @@ fn npm_package_runs_the_first_commands() {
 #[ignore = "soak"]
 fn npm_package_leads_to_a_typescript_service_without_rust() {
     let Some(machine) = Machine::with_package("npm", &["npm"]) else { return };
-    let project = "quorate new bank --language ts\ncd bank\nnpm install\nnpm test";
+    let readme = readme();
+    let block = readme.split_once("```bash\n").unwrap().1.split_once("\n```").unwrap().0;
+    // Otherwise bash would go on after a failure.
+    let block = block.replace(" && ", "\n");
+    let (project, dev) = block.rsplit_once('\n').unwrap();
     let install = format!("{}\n{project}", section("install.md", "With npm"));
-    machine.run(&install, &first_call("quorate dev --watch", ""));
+    machine.run(&install, &first_call(dev, ""));
 }
 
 #[test]
