@@ -110,6 +110,14 @@ groups:
         annotations:
           summary: The node lacks file descriptors. Raise its limit, or lower `connections-max`.
 
+      # A node uses its old keys for a day, so the second part fires before users notice.
+      - alert: QuorateUserKeys
+        expr: quorate_user_keys == 0 or increase(quorate_user_key_failures_total[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The node cannot get the keys of the login provider. Its log has the cause.
+
       - alert: QuorateNoBackup
         expr: >-
           sum by (job) (increase(quorate_snapshots_exported_total[26h])) == 0

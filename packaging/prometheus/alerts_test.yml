@@ -230,3 +230,17 @@ tests:
       - expr: *firing
         eval_time: 140m
         exp_samples: []
+
+  - name: one node has no keys for users, one keeps its old keys, and one has had a short failure
+    interval: 1m
+    input_series:
+      - {series: 'quorate_user_keys{job="quorate", instance="a"}', values: 0x10}
+      - {series: 'quorate_user_keys{job="quorate", instance="b"}', values: 2x10}
+      - {series: 'quorate_user_key_failures_total{job="quorate", instance="b"}', values: 0+6x10}
+      - {series: 'quorate_user_key_failures_total{job="quorate", instance="c"}', values: 0 6x9}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="QuorateUserKeys", job="quorate", instance="a"}', value: 1}
+          - {labels: '{alertname="QuorateUserKeys", job="quorate", instance="b"}', value: 1}

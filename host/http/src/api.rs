@@ -113,6 +113,11 @@ impl Api {
             self.started.set(StartedApi { cluster, leader, streams, stale_queries, live_places });
     }
 
+    /// Returns the cause if the node refuses all users, although it has a provider.
+    pub fn users_problem(&self) -> Option<String> {
+        self.users.problem()
+    }
+
     /// Returns true if a client still has the rights that it had.
     pub(crate) fn is_current(&self, client: &ApiClient) -> bool {
         (self.options.clients)(client.token.as_deref()) == Ok(client.caller.clone())

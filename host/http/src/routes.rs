@@ -146,7 +146,7 @@ async fn check_sender(api: &Arc<Api>, head: &Parts, body: Incoming, is_surplus: 
     } else {
         let sender = match (token, caller) {
             (Some(token), caller)
-                if is_test_user || (caller.is_err() && api.users.may_accept(token)) =>
+                if is_test_user || (caller.is_err() && api.users.has_provider()) =>
             {
                 Box::pin(identify_user(api, token)).await
             }

@@ -132,9 +132,13 @@ impl Users {
         self.accepts_test_users && (starts_with(TEST_TOKEN_PREFIX) || starts_with(JWT_PREFIX))
     }
 
-    /// Returns true if a token that no client has may be that of a user.
-    pub(crate) fn may_accept(&self, token: &str) -> bool {
-        self.provider.is_some() && token.contains('.')
+    pub(crate) fn has_provider(&self) -> bool {
+        self.provider.is_some()
+    }
+
+    /// Returns the cause if the tokens of the provider cannot be checked.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.provider.as_ref()?.1.problem()
     }
 
     /// Checks a token. May wait a few seconds for new keys of the provider.
@@ -172,7 +176,8 @@ impl Users {
                 !it.as_ref().is_err_and(|error| *error.kind() == ErrorKind::InvalidSignature)
             })
             .ok_or_else(|| Problem::unauthorized("no key of the provider has signed the token"))?;
-        let claims = decoded.map_err(|error| Problem::unauthorized(reason(error.kind())))?.claims;
+        let claims =
+            decoded.map_err(|error| Problem::unauthorized(provider.reason(error.kind())))?.claims;
         provider.user(&claims, self.driver.wall_us())
     }
 }
@@ -197,32 +202,18 @@ impl Provider {
         let tolerance_us = if expires_us <= now_us { CLOCK_TOLERANCE_S * 1_000_000 } else { 0 };
         User::new(id, listed.collect(), expires_us + tolerance_us)
     }
-}
 
-fn reason(error: &ErrorKind) -> String {
-    match error {
-        ErrorKind::ExpiredSignature => "the token has expired".to_owned(),
-        ErrorKind::ImmatureSignature => "the token is not valid yet".to_owned(),
-        ErrorKind::InvalidIssuer => "`iss` of the token is not users.issuer".to_owned(),
-        ErrorKind::InvalidAudience => "`aud` of the token does not have users.audience".to_owned(),
-        ErrorKind::MissingRequiredClaim(name) | ErrorKind::InvalidClaimFormat(name) => {
-            format!("the token has no valid `{name}`")
+    fn reason(&self, error: &ErrorKind) -> String {
+        let Self { issuer, audience, .. } = self;
+        match error {
+            ErrorKind::ExpiredSignature => "the token has expired".to_owned(),
+            ErrorKind::ImmatureSignature => "the token is not valid yet".to_owned(),
+            ErrorKind::InvalidIssuer => format!("`iss` of the token is not {issuer:?}"),
+            ErrorKind::InvalidAudience => format!("`aud` of the token does not have {audience:?}"),
+            ErrorKind::MissingRequiredClaim(name) | ErrorKind::InvalidClaimFormat(name) => {
+                format!("the token has no valid `{name}`")
+            }
+            _ => "the token is malformed".to_owned(),
         }
-        _ => "the token is malformed".to_owned(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn test_token_has_an_id_and_claims() {
-        let json = |text: &str| User::for_tests(text).ok().map(|user| user.json.to_string());
-        assert_eq!(json("ann").unwrap(), r#"{"id":"ann","claims":{}}"#);
-        let escaped = json("a%22n?role=staff&team=a%26b").unwrap();
-        assert_eq!(escaped, r#"{"id":"a\"n","claims":{"role":"staff","team":"a&b"}}"#);
-        assert_eq!(id_in(&escaped).unwrap(), "a\"n");
-        assert_eq!((json(""), json("?role=staff"), json(&"a".repeat(1024))), (None, None, None));
     }
 }

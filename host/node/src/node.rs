@@ -113,6 +113,9 @@ impl Node {
         let (stop, stopping) = watch::channel(false);
         let stop_http = watch::Sender::new(false);
         let api = listeners.http_clients(connections.http, &metrics, stop_http.subscribe()).await?;
+        if let Some((_, api)) = &api {
+            admin_state.http.get_or_init(|| Arc::downgrade(api));
+        }
 
         let settings =
             Settings::from_config(node, &config, client_address, raft_address, admin.address());

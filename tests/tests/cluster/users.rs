@@ -229,6 +229,8 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
         let metrics = cluster.metrics(NODE).await.unwrap();
         assert!(metrics.get("quorate_user_key_failures_total") > 0);
         assert!(cluster.output(NODE).contains("openid-configuration: status 502"));
+        let (_, checks) = cluster.get(NODE, "/readyz?verbose").await.unwrap();
+        assert_eq!(checks.contains("[!]users are refused"), !has_keys, "{checks}");
     }
     assert_eq!(post(&cluster, NODE, "/v1/query/c", &client(&cluster)).await, (200, json!(4)));
 

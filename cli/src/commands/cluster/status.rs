@@ -241,8 +241,8 @@ fn node_problems(status: &Status) -> Vec<String> {
     if status.module.is_none() {
         problems.push(format!("node {id} has no active module"));
     }
-    let warnings = [&status.other_cluster, &status.disk, &status.identity].into_iter().flatten();
-    problems.extend(warnings.map(|warning| format!("node {id}: {warning}")));
+    let warnings = [&status.other_cluster, &status.disk, &status.identity, &status.users];
+    problems.extend(warnings.into_iter().flatten().map(|warning| format!("node {id}: {warning}")));
     problems
 }
 

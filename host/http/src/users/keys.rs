@@ -46,6 +46,8 @@ struct KnownKeys {
     keys: Vec<Key>,
     /// Start of the last attempt that has ended.
     attempted_at: Option<Instant>,
+    /// The error of that attempt.
+    error: Option<String>,
 }
 
 /// The task ends when this is dropped.
@@ -63,6 +65,16 @@ impl ProviderKeys {
         let (asked_at, asking) = watch::channel(None);
         driver.task(follow(provider.clone(), sender, asking, Arc::clone(metrics), driver.clone()));
         Self { known, asked_at, driver: driver.clone() }
+    }
+
+    /// Returns the cause if the node has no keys.
+    pub(super) fn problem(&self) -> Option<String> {
+        let known = self.known.borrow();
+        let cause = known.error.as_deref().unwrap_or("the first attempt has not ended");
+        known
+            .keys
+            .is_empty()
+            .then(|| format!("users are refused, for lack of the provider's keys: {cause}"))
     }
 
     /// Returns the keys that may have signed a token. Returns `None` if the node has no keys at all.
@@ -121,6 +133,7 @@ async fn follow(
         };
         known.send_modify(|known| {
             known.attempted_at = Some(began);
+            known.error.clone_from(&error);
             match loaded {
                 Some(keys) => known.keys = keys,
                 None if began > loaded_at + AGE_MAX => known.keys.clear(),
@@ -244,8 +257,14 @@ fn parse(json: &[u8]) -> Result<Vec<Key>, String> {
     struct KeySet {
         keys: Vec<Value>,
     }
+    if json.trim_ascii_start().starts_with(b"-----BEGIN") {
+        return Err("no JWK set: it is PEM".to_owned());
+    }
     let set: KeySet =
         serde_json::from_slice(json).map_err(|error| format!("no JWK set: {error}"))?;
+    if set.keys.iter().any(|key| key.get("d").is_some()) {
+        return Err("the set has a private key, with which anybody could sign tokens".to_owned());
+    }
     Ok(set.keys.into_iter().filter_map(|key| usable(serde_json::from_value(key).ok()?)).collect())
 }
 
@@ -308,5 +327,12 @@ mod tests {
             7]}"#;
         let ids: Vec<_> = parse(set).unwrap().into_iter().map(|key| key.id).collect();
         assert_eq!(ids, [Some("good".to_owned())]);
+    }
+
+    #[test]
+    fn private_key_is_refused() {
+        let set = br#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB","d":"AQAB"}]}"#;
+        assert!(parse(set).unwrap_err().contains("private key"));
+        assert!(parse(b"-----BEGIN PRIVATE KEY-----").unwrap_err().contains("PEM"));
     }
 }

@@ -1,10 +1,11 @@
 //! State shared by the handlers of the admin API.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use quorate_core::module::Trap;
 use quorate_gateway::client_socket::ClientSocket;
+use quorate_http::Api;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::tls::Tls;
 use quorate_runtime::drive::{Driver, Instant};
@@ -43,6 +44,8 @@ pub(crate) struct AdminState {
     pub(super) identity: Option<NodeIdentity>,
     /// Directory of the archive that this process keeps.
     pub(crate) archive: OnceLock<String>,
+    /// Weak, because the HTTP API keeps the data open.
+    pub(crate) http: OnceLock<Weak<Api>>,
     scraped: Notify,
     /// Set once the node has started.
     group: OnceLock<Arc<RaftGroup>>,
@@ -75,6 +78,7 @@ impl AdminState {
             client_socket,
             identity: None,
             archive: OnceLock::new(),
+            http: OnceLock::new(),
             scraped: Notify::new(),
             group: OnceLock::new(),
             driver,

@@ -44,8 +44,8 @@ pub(super) async fn readyz(
     if !is_verbose {
         return (status, text);
     }
-    let Status { certificate, identity, other_cluster, .. } = admin.status();
-    let warnings = [certificate, identity, other_cluster].into_iter().flatten();
+    let Status { certificate, identity, users, other_cluster, .. } = admin.status();
+    let warnings = [certificate, identity, users, other_cluster].into_iter().flatten();
     (
         status,
         warnings
@@ -111,6 +111,7 @@ impl AdminState {
             commit: Some(BuildInfo::current().commit.to_owned()),
             clients_hash: self.identity.as_ref().map(NodeIdentity::clients_hash),
             identity: self.identity_problem(),
+            users: self.http.get().and_then(|api| api.upgrade()?.users_problem()),
             other_cluster: None,
             disk: None,
             certificate: self.certificate_warning(),

@@ -47,7 +47,8 @@ pub(super) fn check_user_keys(config: &Config) -> Result<(), IdentityError> {
     })
 }
 
-fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
+/// Returns a warning for each setting that has no effect.
+pub(super) fn ineffective_settings(config: &Config) -> Vec<String> {
     let (listen, has_identity) = (&config.listen, config.security.identity.is_some());
     let settings = [
         (
@@ -66,14 +67,35 @@ fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
             config.users.issuer.is_some() && listen.http.is_none(),
             "users.issuer has no effect without listen.http",
         ),
-        (
-            forms_cluster && !config.cluster.form,
-            "the node cannot start on this host: it has no data and no cluster.join, and \
-             cluster.form is false",
-        ),
     ];
     let found = settings.into_iter().filter(|(is_found, _)| *is_found);
-    let mut warnings: Vec<String> = found.map(|(_, text)| text.to_owned()).collect();
+    let origins = config.http.origins.iter().filter(|origin| !is_origin(origin)).map(|origin| {
+        format!(
+            "http.origins: no browser sends {origin:?}; write it like \"https://shop.example\", in \
+             lower case, and without a slash at the end or a default port"
+        )
+    });
+    found.map(|(_, text)| text.to_owned()).chain(origins).collect()
+}
+
+/// Returns true if a browser can send this text in the header `Origin`.
+fn is_origin(text: &str) -> bool {
+    let Some((scheme, server)) = text.split_once("://") else { return text == "null" };
+    let port = server.rsplit_once(':').map(|(_, port)| port);
+    let is_foreign =
+        |c: char| !c.is_ascii_graphic() || c.is_ascii_uppercase() || "/*?#".contains(c);
+    !scheme.contains(is_foreign)
+        && !server.contains(is_foreign)
+        && !matches!((scheme, port), ("http", Some("80")) | ("https", Some("443")))
+}
+
+fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
+    let (listen, mut warnings) = (&config.listen, ineffective_settings(config));
+    if forms_cluster && !config.cluster.form {
+        let text = "the node cannot start on this host: it has no data and no cluster.join, and \
+                    cluster.form is false";
+        warnings.push(text.to_owned());
+    }
     let addresses = [
         ("listen.client", Some(listen.client.0)),
         ("listen.raft", Some(listen.raft.0)),
@@ -93,4 +115,21 @@ fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
         }
     }
     warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origin_that_no_browser_sends_is_noticed() {
+        for good in ["https://shop.example", "http://localhost:5173", "http://[::1]", "app://shop"]
+        {
+            assert!(is_origin(good), "{good}");
+        }
+        let ends =
+            ["shop.example/", "shop.example/app", "Shop.example", "shop.example:443", "*.example"];
+        assert!(ends.iter().all(|end| !is_origin(&format!("https://{end}"))));
+        assert!(!is_origin("shop.example") && !is_origin("*"));
+    }
 }

@@ -11,7 +11,7 @@ use quorate_runtime::metrics::Metrics;
 use quorate_zmtp::{ConnectionEvent, ServerSecurity, Spawner, ZmtpServer};
 use tokio::sync::{mpsc, watch};
 
-use super::config_check::check_user_keys;
+use super::config_check::{check_user_keys, ineffective_settings};
 use super::error::StartError;
 use crate::admin::{self, AdminState};
 use crate::config::Config;
@@ -85,6 +85,9 @@ impl Listeners<'_> {
         stopping: watch::Receiver<bool>,
     ) -> Result<Option<(HttpServer, Arc<Api>)>, StartError> {
         let Self { config, driver, identity } = *self;
+        for warning in ineffective_settings(config) {
+            tracing::warn!("{warning}");
+        }
         let Some((address, limits)) = config.listen.http.zip(limits) else { return Ok(None) };
         check_user_keys(config)?;
         let options = ApiOptions {

@@ -72,6 +72,7 @@ fn problems_of_a_node_are_problems_of_the_cluster() {
     );
     let why = || Some("why".to_owned());
     assert_eq!(changed(|it| it[1].other_cluster = why()).problems, ["node 2: why"]);
+    assert_eq!(changed(|it| it[1].users = why()).problems, ["node 2: why"]);
     assert_eq!(changed(|it| it[1].identity = why()).problems, ["node 2: why"]);
     let health = Health { problem: why(), ..Health::default() };
     assert_eq!(changed(|it| it[1].health = Some(health)).problems, ["node 2: why"]);

@@ -53,6 +53,9 @@ pub struct Status {
     /// A warning that the identity files on disk cannot be loaded, so that the next start would fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<String>,
+    /// A warning that the node refuses all users, because it has no keys of their provider.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub users: Option<String>,
     /// A warning that another cluster uses addresses of this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_cluster: Option<String>,
