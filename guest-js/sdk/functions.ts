@@ -4,7 +4,7 @@ import type { Context, ReadContext, User } from "./context.ts";
 import { mismatch } from "./types/mismatch.ts";
 import { type Fields, type ObjectOf, object } from "./types/object.ts";
 import { Kind, OTHER } from "./types/shape.ts";
-import { type AnyType, type Infer, Type } from "./types/type.ts";
+import { type AnyType, type Exact, type Infer, Type } from "./types/type.ts";
 
 type Args = Fields | AnyType;
 type NoArgs = Record<never, never>;
@@ -71,14 +71,14 @@ function declared<Kind, C, A extends Args, R>(kind: Kind, definition: FunctionDe
 }
 
 /** Declares a command. It changes everything or nothing, and takes effect once. */
-export function command<A extends Args = NoArgs, R = NoResult>(
+export function command<A extends Args = NoArgs, R extends Exact = NoResult>(
   definition: FunctionDefinition<Context, A, R>,
 ): NoInfer<ModuleFunction<"command", Sent<A>, R>> {
   return declared("command" as const, definition);
 }
 
 /** Declares a query. It can only read, and clients can follow its answer live. */
-export function query<A extends Args = NoArgs, R = NoResult>(
+export function query<A extends Args = NoArgs, R extends Exact = NoResult>(
   definition: FunctionDefinition<ReadContext, A, R>,
 ): NoInfer<ModuleFunction<"query", Sent<A>, R>> {
   return declared("query" as const, definition);

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { command, type Infer, map, query, Refusal, t, timers } from "quorate";
+import { command, type Infer, map, query, Refusal, t, table, timers } from "quorate";
 import { simulate } from "quorate/test";
 import { toHex } from "../sdk/bytes.ts";
 import encodings from "./encodings.json";
@@ -108,6 +108,18 @@ export function mistakes() {
   command({ handler: () => 5 });
   // @ts-expect-error: the row may not exist.
   query({ returns: Row, handler: (cx) => rows.get(cx, "a") });
+  // Literals and tuples in a result need no cast.
+  const State = t.enum("new", "old");
+  const Pair = t.tuple(State, t.int());
+  query({ args: { n: t.int() }, returns: State, handler: (_cx, { n }) => (n > 0 ? "old" : "new") });
+  query({
+    args: { n: t.int() },
+    returns: t.object({ Pair }),
+    handler: (_cx, { n }) => ({ Pair: ["new", n] }),
+  });
+  table("indexed", t.string(), Row).index("byState", Pair, (found) => [found.state, 1]);
+  // @ts-expect-error: but they are checked.
+  query({ args: { n: t.int() }, returns: Pair, handler: (_cx, { n }) => ["other", n] });
   // @ts-expect-error: a handler cannot be async.
   command({ async handler() {} });
   // @ts-expect-error: nor can that of a timer.

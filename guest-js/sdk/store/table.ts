@@ -3,7 +3,7 @@
 import type { Context } from "../context.ts";
 import type { Bytes } from "../runtime.ts";
 import { kebabCase } from "../types/object.ts";
-import type { AnyType, KeyType } from "../types/type.ts";
+import type { AnyType, Exact, KeyType } from "../types/type.ts";
 import { declareCollection } from "./collection.ts";
 import { StoredMap } from "./map.ts";
 import type { Pass } from "./migration.ts";
@@ -33,7 +33,7 @@ export class Table<K, V> extends StoredMap<K, V> {
    * Adds an index, which becomes a property of the table. `field` returns the field of a row, or `undefined`
    * to leave the row out. It must depend only on the row. A deployment fills a new or changed index.
    */
-  index<Name extends string, F>(
+  index<Name extends string, F extends Exact>(
     property: Name,
     type: KeyType<F>,
     field: (row: V) => NoInfer<F> | null | undefined,

@@ -12,6 +12,24 @@ export type Presence = "required" | "optional" | "default";
 /** The TypeScript type of a description: `type Account = Infer<typeof Account>`. */
 export type Infer<D> = D extends Type<infer T, Presence> ? T : never;
 
+/**
+ * Any value. As the bound of a type parameter, it keeps TypeScript from widening a callback's result: `"open"` stays
+ * a literal, and `[name, time]` a tuple.
+ */
+export type Exact =
+  | ""
+  | 0
+  | 0n
+  | false
+  | []
+  | Exact[]
+  | { [field: string]: Exact }
+  | NonNullable<unknown>
+  | null
+  | undefined
+  // biome-ignore lint/suspicious/noConfusingVoidType: a handler may have no result.
+  | void;
+
 export type AnyType<T = unknown> = Type<T, Presence>;
 
 /** A type that can be the key of a collection, or the field of an index. */
