@@ -177,7 +177,7 @@ fn new_key_is_refused_at_the_limit_of_its_lifetime() {
 
 #[test]
 fn users_get_half_of_the_room_for_responses() {
-    let mut machine = Machine::new();
+    let machine = Machine::new();
     let mut half_full = (*machine.state).clone();
     let ledger = KeyLedger { bytes: STORED_BYTES_MAX / 2, ..KeyLedger::default() };
     half_full.0.insert(keys::key_ledger(KeyLifetime::Hours), ledger.to_bytes().into());
