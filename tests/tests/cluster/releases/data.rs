@@ -132,14 +132,14 @@ async fn directories_of_ed451dc_have_their_jobs_sessions_and_timers() {
     let cluster = open(&data).await;
     let session = fs::read_to_string(data.path().join("worker")).unwrap();
     let worker = resume(&cluster, &session).await;
-    for (id, state) in [("1", "waiting"), ("2", "in-hand"), ("4", "failed")] {
+    for (id, state) in [("1", "waiting"), ("4", "failed")] {
         assert_job(&worker, json!(id), &format!("\"state\":\"{state}\"")).await;
     }
-    let has_failed = async || job(&worker, json!("3")).await.contains("failed").then_some(());
-    wait_for("the lease of job 3 ends", has_failed).await.unwrap();
-    let done = json!({"done": {"job": "2", "attempt": 1, "result": "later"}});
-    worker.call_bytes(done.to_string().into()).await.unwrap();
-    assert_job(&worker, json!("2"), "later").await;
+    // The archive is older than the leases of these jobs.
+    for id in ["2", "3"] {
+        let has_ended = async || job(&worker, json!(id)).await.contains("ran out").then_some(());
+        wait_for("the timer of the lease fires", has_ended).await.unwrap();
+    }
     cluster.equal_hash().await.unwrap();
 }
 
