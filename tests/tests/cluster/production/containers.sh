@@ -48,13 +48,17 @@ probe_exits_with() {
     [ $code = "$1" ]
 }
 
+# Another check may fail a moment earlier.
+probe_names_the_leader() {
+    probe_exits_with 5 && grep 'leader failed' probe.log
+}
+
 check_probe_without_majority() {
     probe_exits_with 3 127.0.0.1:1
     podman stop quorate-2 quorate-3
     # SIGTERM has ended them. After SIGKILL, the code is 137.
     [ "$(state 2 ExitCode) $(state 3 ExitCode)" = "0 0" ]
-    wait_until probe_exits_with 5
-    grep 'leader failed' probe.log
+    wait_until probe_names_the_leader
     if podman healthcheck run quorate-1; then exit 1; fi
     curl --fail 10.89.0.11:7403/livez
     podman start quorate-2 quorate-3
