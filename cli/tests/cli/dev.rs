@@ -114,7 +114,9 @@ fn used_address_is_reported() {
     let output = Command::new(QUORATE).args(dev).output().unwrap();
     let errors = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{errors}");
-    assert!(errors.starts_with("error[cannot-listen]: ") && errors.contains(&port), "{errors}");
+    // A warning about few file descriptors may come first.
+    let error = errors.lines().find(|line| line.starts_with("error[cannot-listen]: "));
+    assert!(error.is_some_and(|error| error.contains(&port)), "{errors}");
     assert!(output.stdout.is_empty());
 }
 
