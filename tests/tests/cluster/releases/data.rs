@@ -140,6 +140,15 @@ async fn directories_of_ed451dc_have_their_jobs_sessions_and_timers() {
         let has_ended = async || job(&worker, json!(id)).await.contains("ran out").then_some(());
         wait_for("the timer of the lease fires", has_ended).await.unwrap();
     }
+    // The old session is still a worker. It gets jobs again after any report, even a late one.
+    let late = json!({"done": {"job": "2", "attempt": 1, "result": "late"}});
+    let _ = worker.call_bytes(late.to_string().into()).await;
+    let submit = json!({"submit": {"capability": "running", "version": "v1", "payload": "new"}});
+    worker.call_bytes(submit.to_string().into()).await.unwrap();
+    assert_job(&worker, json!("5"), "\"state\":\"in-hand\"").await;
+    let done = json!({"done": {"job": "5", "attempt": 1, "result": "later"}});
+    worker.call_bytes(done.to_string().into()).await.unwrap();
+    assert_job(&worker, json!("5"), "later").await;
     cluster.equal_hash().await.unwrap();
 }
 
