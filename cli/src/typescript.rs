@@ -73,7 +73,7 @@ enum ScriptResult {
     Failed { slug: String, message: String, hint: String },
 }
 
-/// One run of the build script, with its temporary files.
+/// A run of the build script, with its temporary files.
 #[derive(Debug)]
 pub(crate) struct BuildScript {
     directory: TempDir,

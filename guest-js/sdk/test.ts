@@ -38,7 +38,7 @@ export interface SimulationOptions extends ModuleOptions {
   time?: number;
 }
 
-/** One simulated cluster. It stays the same at an upgrade. */
+/** A simulated cluster, which an upgrade keeps. */
 interface Cluster {
   readonly id: number;
   time: number;

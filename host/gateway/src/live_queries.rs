@@ -72,7 +72,7 @@ struct Shared {
 /// The last time that this node had all acknowledged commands.
 #[derive(Debug, Clone, Copy)]
 struct Confirmation {
-    /// It covers so many calls of [`LiveQueries::catch_up`].
+    /// Number of calls of [`LiveQueries::catch_up`] that came before the confirmation began.
     asked: u64,
     began: Instant,
 }

@@ -201,7 +201,7 @@ struct LiveStream {
     share: Share,
     queries: Vec<Query>,
     subscription: Subscription,
-    /// They are sent with the first answers of the subscription.
+    /// Problems that go out with the first answers of the subscription.
     refusals: Refusals,
     /// The newest index that the reader was told. 0 before the first event.
     index: u64,

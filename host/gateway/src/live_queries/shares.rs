@@ -12,13 +12,13 @@ const BYTES_MAX: usize = 64 << 20;
 const USER_BYTES_MAX: usize = 4 << 20;
 /// A query gets this much even beyond the limits. So the large subscriptions end, and not the small ones.
 const SMALL_BYTES: usize = 2 << 10;
-/// A share is one part in so many of the time.
+/// A share gets the time of the thread divided by this number.
 const TIME_PARTS: u32 = 10;
-/// It may be ahead of its part by this much. So a thread that was not scheduled for a moment delays no answer.
+/// A share may be this far ahead of its part. So a short pause of the thread delays no answer.
 const TIME_CREDIT: Duration = Duration::from_millis(500);
 /// Pause after a turn that was too slow.
 pub(super) const TOO_SLOW_PAUSE: Duration = Duration::from_secs(1);
-/// One such turn in this time is forgiven, because the node may have stalled.
+/// A slow turn is forgiven once in this time, because the node may have stalled.
 const FORGIVING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The memory and time of one stream of a client, or of all streams of a user. Clones count together.

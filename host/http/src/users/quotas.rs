@@ -18,7 +18,7 @@ use crate::problem::Problem;
 
 /// A user may send the commands of this time at once.
 const BURST: Duration = Duration::from_secs(1);
-/// So many bytes of a stored response count as another command. Otherwise one user could fill their store.
+/// Bytes of a stored response that count as another command. Otherwise one user could take the room for responses.
 const BYTES_PER_COMMAND: u64 = 1 << 10;
 /// Further queries of a user wait. Otherwise one user's slow queries could take all threads of the leader.
 const RUNNING_QUERIES_MAX: usize = 2;
