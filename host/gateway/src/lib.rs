@@ -43,6 +43,7 @@ mod keyed_commands;
 mod leader;
 mod leader_state;
 pub mod live_queries;
+pub mod local_connections;
 pub mod module_queries;
 mod proposals;
 mod query_scheduler;

@@ -8,12 +8,15 @@ use futures::future::BoxFuture;
 use quorate_client::curve::SecretKey;
 use quorate_client::{CurveTransport, NodeConnection, PlainTransport, Transport, TransportError};
 use quorate_core::{levels, query};
+use quorate_gateway::client_socket::Caller;
 use quorate_gateway::converter::Converter;
 use quorate_gateway::live_queries::LiveQueries;
+use quorate_gateway::local_connections::LocalConnections;
 use quorate_gateway::module_queries::Queries;
 use quorate_protocol::v2::ClientMessage;
 use quorate_raft::Consensus;
 use quorate_raft::machine::ApplyStatus;
+use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
 use quorate_storage::state::{AppliedView, StateStore};
 
@@ -36,6 +39,8 @@ pub struct Cluster {
     pub apply_status: Arc<ApplyStatus>,
     /// `None` if connections are not encrypted.
     pub key: Option<ClusterKey>,
+    /// The way to the gateway of this node. `None` in a simulation, whose network can also fail there.
+    pub local_connections: Option<LocalConnections>,
     /// Replaces the network in a simulation.
     pub transport: Option<Arc<dyn Transport>>,
 }
@@ -89,7 +94,19 @@ impl Cluster {
         self.consensus.members().into_values().map(|member| member.client).collect()
     }
 
-    /// Returns the transport for all connections of this node to the client ports of the cluster.
+    /// Returns the transport for commands and queries to `leader`, which may be this node.
+    pub(crate) fn transport_to(&self, leader: NodeId) -> Arc<dyn Transport> {
+        let leadership = self.consensus.leadership();
+        match &self.local_connections {
+            Some(connections) if leadership.is_leader && leadership.leader == Some(leader) => {
+                let caller = self.key.is_some().then(Caller::node);
+                Arc::new(LocalTransport { connections: connections.clone(), caller })
+            }
+            _ => self.node_transport(),
+        }
+    }
+
+    /// Returns the transport for connections of this node to the client ports of the cluster.
     pub(crate) fn node_transport(&self) -> Arc<dyn Transport> {
         self.transport.clone().unwrap_or_else(|| Arc::new(NodeTransport(self.key.clone())))
     }
@@ -119,6 +136,19 @@ impl Transport for NodeTransport {
             Some(key) => CurveTransport::new(key.public_key(), key).connect(endpoint),
             None => PlainTransport.connect(endpoint),
         }
+    }
+}
+
+/// Opens connections to the gateway of this node, whatever the endpoint.
+struct LocalTransport {
+    connections: LocalConnections,
+    caller: Option<Caller>,
+}
+
+impl Transport for LocalTransport {
+    fn connect(&self, _: String) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
+        let (outgoing, incoming) = self.connections.connect(self.caller.clone());
+        Box::pin(async { Ok(NodeConnection { outgoing, incoming }) })
     }
 }
 

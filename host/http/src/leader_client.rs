@@ -229,7 +229,7 @@ impl LeaderClient {
         }
         let address = self.cluster.consensus.client_address(leader);
         let address = address.ok_or_else(|| FailedAttempt::not_sent(NO_LEADER))?;
-        let transport = self.cluster.acting_for(client, self.cluster.node_transport());
+        let transport = self.cluster.acting_for(client, self.cluster.transport_to(leader));
         let connection = transport.connect(address).await.map_err(FailedAttempt::not_sent)?;
         let announcement = Revision::NEWEST.announcement().encode();
         let sent = connection.outgoing.send(announcement.map_err(FailedAttempt::not_sent)?).await;

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use quorate_core::state::Fault;
 use quorate_engine::{CompilerProcess, Engine};
 use quorate_gateway::client_socket::ClientSocket as _;
+use quorate_gateway::local_connections::LocalConnections;
 use quorate_gateway::module_queries::EPOCH_TICK;
 use quorate_gateway::zmtp_client_socket::{self, ZmtpClientSocket};
 use quorate_http::{Cluster, ClusterKey};
@@ -120,11 +121,13 @@ impl Node {
         let settings =
             Settings::from_config(node, &config, client_address, raft_address, admin.address());
         let (events, client_events) = mpsc::channel(CLIENT_EVENTS_MAX);
+        let local_connections =
+            LocalConnections::new(Arc::new(client_socket.clone()), &events, driver.clone());
         let environment = Environment {
             driver: driver.clone(),
             disk: Arc::new(disk),
             transport: Arc::new(TcpTransport::new(driver.clone(), tls.clone())),
-            client_socket: Arc::new(client_socket.clone()),
+            client_socket: Arc::new(local_connections.clone()),
             client_events,
             engine: engine.clone(),
             modules: failpoint::add_to(engine.clone()).map_err(StartError::Engine)?,
@@ -153,6 +156,7 @@ impl Node {
                 state: group.state().clone(),
                 apply_status: Arc::clone(group.apply_status()),
                 key: cluster_key,
+                local_connections: Some(local_connections),
                 transport: None,
             });
             server

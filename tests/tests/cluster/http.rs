@@ -181,6 +181,24 @@ async fn clients_need_the_token_of_a_key() {
     stream.read_until(&change(1)).await;
 }
 
+/// Idempotency keys belong to a client, so its name must arrive in memory as it does over the network.
+#[tokio::test]
+async fn leader_reaches_itself_in_memory_and_acts_for_the_same_client() {
+    let mut cluster = start("counter", true).await;
+    let (leader, follower) =
+        (cluster.wait_for_leader().await.unwrap(), cluster.follower().await.unwrap());
+    let token = std::fs::read_to_string(cluster.keys().join("billing/token")).unwrap();
+    let headers = format!("Authorization: Bearer {}\r\nIdempotency-Key: k\r\n", token.trim());
+    let connections = async || {
+        cluster.metrics(leader).await.unwrap().get("quorate_client_connections_accepted_total")
+    };
+    let before = connections().await;
+    for (node, new_connections) in [(leader, 0), (follower, 1)] {
+        assert_eq!(post(&cluster, node, "/v1/call/add", &headers, "5").await, (200, json!(5)));
+        assert_eq!(connections().await - before, new_connections);
+    }
+}
+
 const KEY_A: &str = r#"{"key":"a"}"#;
 
 /// A stream without a process of its own.

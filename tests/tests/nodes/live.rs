@@ -80,6 +80,7 @@ impl Api {
             state: group.state().clone(),
             apply_status: Arc::clone(group.apply_status()),
             key: None,
+            local_connections: None,
             transport: None,
         };
         Self {

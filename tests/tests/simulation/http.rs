@@ -64,6 +64,7 @@ impl NodeApi {
             state: group.state().clone(),
             apply_status: Arc::clone(group.apply_status()),
             key: None,
+            local_connections: None,
             transport: Some(Arc::new(ClientTransport {
                 network,
                 trace,
