@@ -48,7 +48,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_enum, value_delimiter = ',', default_value = "map,store")]
     state: Vec<StateKind>,
     /// Another module with the commands of --work, such as the counter in TypeScript
-    #[arg(long, value_name = "FILE", requires = "work")]
+    #[arg(long, value_name = "FILE", requires = "work", value_parser = crate::existing_file)]
     module: Option<PathBuf>,
 }
 

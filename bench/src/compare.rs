@@ -46,7 +46,7 @@ pub(crate) struct Arguments {
     #[arg(default_value = "quorate,http,etcd,zookeeper,nats,restate")]
     systems: Vec<SystemName>,
     /// Another build of `quorate`, which is measured in turn with the systems quorate and http
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = crate::existing_file)]
     baseline: Option<PathBuf>,
     /// Parts of the comparison to run
     #[arg(long, value_enum, value_delimiter = ',')]
@@ -68,7 +68,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_parser = at_least(1), default_value_t = 64)]
     transfers: usize,
     /// The module of the template `ledger`. By default, it is built.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = crate::existing_file)]
     ledger: Option<PathBuf>,
     /// Measure only single writes, with 1 ms each way between the servers, and 2 ms more for each sync
     #[arg(long, conflicts_with_all = ["parts", "writes", "chart"])]

@@ -29,7 +29,7 @@ use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::thread;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::{Parser, Subcommand};
 
 /// The allocator of the nodes, because `apply` and `migrate` run the state machine in this process.
@@ -40,7 +40,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[derive(Debug, Parser)]
 struct Arguments {
     /// The program `quorate` to measure. By default, the current code is built.
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", value_parser = existing_file)]
     binary: Option<PathBuf>,
     #[command(subcommand)]
     command: Command,
@@ -74,6 +74,12 @@ enum Command {
     Apply(apply::Arguments),
     /// Measure migrations alone
     Migrate(migrate::Arguments),
+}
+
+fn existing_file(text: &str) -> Result<PathBuf> {
+    let path = PathBuf::from(text);
+    ensure!(path.is_file(), "there is no such file");
+    Ok(path)
 }
 
 fn main() -> Result<()> {
