@@ -88,7 +88,10 @@ impl Transport for CurveTransport {
             let error = match opening.await {
                 Ok(connection) => return Ok(connection.start()),
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                    let text = format!("{error}; the public key may be that of another cluster");
+                    let text = format!(
+                        "{error}; the public key may be that of another cluster, or the node has too \
+                         many connections"
+                    );
                     io::Error::new(error.kind(), text)
                 }
                 Err(error) => error,

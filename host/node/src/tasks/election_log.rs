@@ -21,8 +21,7 @@ pub(crate) async fn report_failed(node: NodeContext, votes: Votes) {
         let is_elected = now != before && now.leader.is_some();
         before = now;
         if !answers.is_empty() && !is_elected {
-            let seconds = INTERVAL.as_secs();
-            tracing::warn!("no leader was elected for {seconds} s: {}", reason(&answers));
+            tracing::warn!("no leader was elected: {}", reason(&answers));
         }
     }
 }
