@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::client_socket::{Caller, ClientSocket, ClientSocketEvent, ConnectionId};
 
-/// Ids begin here. The listener counts from 0, and the ids of channels have the highest bit.
+/// Local ids lie between those of the listener, which are small, and those of channels, which have the highest bit.
 const FIRST_ID: u64 = 1 << 62;
 const REQUESTS_QUEUED_MAX: usize = 256;
 /// Room for the responses to all pending commands and queries, and as many refusals.
@@ -23,10 +23,10 @@ const RESPONSES_QUEUED_MAX: usize = 4 * SESSION_PENDING_MAX;
 
 /// Adds local connections to those of a listener. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct LocalConnections(Arc<Shared>);
+pub struct LocalConnections(Arc<LocalConnectionsShared>);
 
 #[derive(Debug)]
-struct Shared {
+struct LocalConnectionsShared {
     listener: Arc<dyn ClientSocket>,
     gateway: mpsc::WeakSender<ClientSocketEvent>,
     driver: Driver,
@@ -49,11 +49,12 @@ impl LocalConnections {
         driver: Driver,
     ) -> Self {
         let (gateway, next_id) = (gateway.downgrade(), AtomicU64::new(FIRST_ID));
-        Self(Arc::new(Shared { listener, gateway, driver, next_id, open: Mutex::default() }))
+        let open = Mutex::default();
+        Self(Arc::new(LocalConnectionsShared { listener, gateway, driver, next_id, open }))
     }
 
-    /// Opens a connection, and returns its queues of requests and responses. Dropping the first one closes the
-    /// connection. Both queues end if the gateway closes it, or has ended.
+    /// Opens a connection, and returns its queues of requests and responses. Drop the queue of requests to close
+    /// the connection. Both queues end if the gateway closes the connection, or stops.
     pub fn connect(
         &self,
         caller: Option<Caller>,
@@ -63,10 +64,8 @@ impl LocalConnections {
         let (responses, from_gateway) = mpsc::channel(RESPONSES_QUEUED_MAX);
         if let Some(gateway) = self.0.gateway.upgrade() {
             let (close, closed) = oneshot::channel();
-            self.0
-                .open
-                .lock()
-                .insert(id, OpenConnection { responses, _closes_when_dropped: close });
+            let connection = OpenConnection { responses, _closes_when_dropped: close };
+            self.0.open.lock().insert(id, connection);
             let connections = self.clone();
             self.0.driver.task(async move {
                 tokio::select! {
@@ -109,7 +108,7 @@ impl ClientSocket for LocalConnections {
             return self.0.listener.send(id, frame);
         }
         let mut open = self.0.open.lock();
-        // A reader that misses a frame must notice, so that it repeats its requests.
+        // Close the connection instead of dropping a frame silently. The HTTP API then repeats its requests.
         if open.get(&id).is_some_and(|it| it.responses.try_send(frame.into()).is_err()) {
             open.remove(&id);
         }

@@ -39,7 +39,7 @@ pub struct Cluster {
     pub apply_status: Arc<ApplyStatus>,
     /// `None` if connections are not encrypted.
     pub key: Option<ClusterKey>,
-    /// The way to the gateway of this node. `None` in a simulation, whose network can also fail there.
+    /// Connections to the gateway of this node. `None` in tests without sockets, which use `transport`.
     pub local_connections: Option<LocalConnections>,
     /// Replaces the network in a simulation.
     pub transport: Option<Arc<dyn Transport>>,
