@@ -44,7 +44,7 @@ fn help_is_a_result_and_no_error() {
 
 #[test]
 fn version() {
-    assert_eq!(run(&["--version"]), "$ quorate --version\nquorate 0.1.0\n--- exit 0\n\n");
+    assert_eq!(run(&["--version"]), "$ quorate --version\nquorate 0.1.3\n--- exit 0\n\n");
     golden!(
         run(&["version"]) + &run(&["version", "-o", "json"]) + &run(&["-o", "json", "version"])
     );

@@ -18,7 +18,7 @@ use super::network::{connect, write_until};
 
 /// Programs that the tests need, besides those of every Debian system.
 const TOOLS: [&str; 4] = ["dpkg-shlibdeps", "jq", "man", "systemd-analyze"];
-const VERSIONS: [&str; 2] = ["0.1.0", "0.2.0"];
+const VERSIONS: [&str; 2] = [env!("CARGO_PKG_VERSION"), "0.2.0"];
 
 /// Servers, and the computer of their operator.
 struct Site {
