@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { command, type Infer, map, query, Refusal, t, table, timers } from "quorate";
 import { simulate } from "quorate/test";
 import { toHex } from "../sdk/bytes.ts";
+import { BAD } from "../sdk/types/mismatch.ts";
 import encodings from "./encodings.json";
 import types from "./modules/types.ts";
 
@@ -83,6 +84,14 @@ test("bad input is refused with the name of its field", async () => {
     await assert.rejects(sim.send("call", payload), { code: Refusal.MALFORMED_PAYLOAD, message }, payload);
   }
   assert.deepEqual(await sim.data(), []);
+});
+
+test("a field is read by its alias, and written by its name", () => {
+  const Card = t.object({ title: t.string().alias("name").optional().alias("label") });
+  for (const name of ["title", "name", "label"]) assert.deepEqual(Card.read({ [name]: "a" }), { title: "a" });
+  assert.deepEqual(Card.write({ title: "a" }), { title: "a" });
+  assert.equal(Card.read({ title: "a", name: "b" }), BAD);
+  assert.throws(() => t.object({ a: t.u8(), b: t.u8().alias("a") }), /two fields have the name or alias a/);
 });
 
 test("descriptions that cannot work are refused where they are written", () => {

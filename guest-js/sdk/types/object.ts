@@ -43,6 +43,23 @@ function converter(steps: Step[]): (value: unknown) => never {
   };
 }
 
+/** Returns a function that gives fields their present names before it calls `read`. */
+function renaming(renames: [old: string, name: string][], read: (json: unknown) => never): typeof read {
+  if (renames.length === 0) return read;
+  return (json) => {
+    if (!isObject(json)) return read(json);
+    const renamed = { ...json };
+    for (const [old, name] of renames) {
+      if (!Object.hasOwn(json, old)) continue;
+      if (Object.hasOwn(renamed, name))
+        return mismatch(`only one of \`${name}\` and \`${old}\``, json) as never;
+      renamed[name] = json[old];
+      delete renamed[old];
+    }
+    return read(renamed);
+  };
+}
+
 /** `jsonName` returns the name of a field in JSON. */
 export function object<F extends Fields>(fields: F, jsonName = (name: string) => name): Type<ObjectOf<F>> {
   const all = Object.entries(fields).map(([name, type]) => {
@@ -52,19 +69,28 @@ export function object<F extends Fields>(fields: F, jsonName = (name: string) =>
   if (Object.hasOwn(fields, "__proto__") || Object.getPrototypeOf(fields) instanceof Type) {
     throw new TypeError("a field cannot have the name __proto__");
   }
+  const renames = all.flatMap(({ json, type }) => type.aliases.map((old): [string, string] => [old, json]));
+  const names = [...all.map(({ json }) => json), ...renames.map(([old]) => old)];
+  const repeated = names.find((name, at) => names.indexOf(name) !== at);
+  if (repeated !== undefined) throw new TypeError(`two fields have the name or alias ${repeated}`);
+  const property = ({ schema, aliases }: AnyType, definitions: Definitions) =>
+    aliases.length > 0 ? { ...schema(definitions), "x-aliases": aliases } : schema(definitions);
   const schema = (definitions: Definitions): JsonSchema => ({
     type: "object",
-    properties: Object.fromEntries(all.map(({ json, type }) => [json, type.schema(definitions)])),
+    properties: Object.fromEntries(all.map(({ json, type }) => [json, property(type, definitions)])),
     required: all
       .filter(({ type }) => !definitions.isSent || type.presence === "required")
       .map((it) => it.json),
   });
   return new Type({
-    read: converter(all.map(({ name, json, type }) => ({ from: json, to: name, convert: type.read }))),
+    read: renaming(
+      renames,
+      converter(all.map(({ name, json, type }) => ({ from: json, to: name, convert: type.read }))),
+    ),
     write: converter(all.map(({ name, json, type }) => ({ from: name, to: json, convert: type.write }))),
     schema,
     shape: objectShape(all.map(({ name, json, type }) => ({ name, json, shape: type.shape }))),
-    fieldNames: new Set(all.flatMap(({ name, json }) => [name, json])),
+    fieldNames: new Set([...all.map(({ name }) => name), ...names]),
   });
 }
 

@@ -56,6 +56,7 @@ interface Parts<T> {
   readonly shape?: Shape;
   readonly key?: KeyCodec<T> | undefined;
   readonly fieldNames?: ReadonlySet<string> | undefined;
+  readonly aliases?: readonly string[];
 }
 
 export class Type<T, P extends Presence = "required"> implements Parts<T> {
@@ -68,6 +69,8 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
   readonly key: Parts<T>["key"];
   /** The fields in JSON, if this is an object. */
   readonly fieldNames: Parts<T>["fieldNames"];
+  /** The earlier names of the field that has this type. */
+  readonly aliases: readonly string[];
   readonly presence: P;
 
   constructor(parts: Parts<T>, presence = "required" as P) {
@@ -77,6 +80,7 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
     this.shape = parts.shape ?? OTHER;
     this.key = parts.key;
     this.fieldNames = parts.fieldNames;
+    this.aliases = parts.aliases ?? [];
     this.presence = presence;
   }
 
@@ -88,6 +92,11 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
   /** Gives the type a name in generated clients. */
   named(name: string): this {
     return this.withSchema((definitions) => definitions.refer(name, this.schema));
+  }
+
+  /** Renames a field: stored data and payloads may still have `oldName`. Only the new name is written. */
+  alias(oldName: string): this {
+    return new Type({ ...this, aliases: [...this.aliases, oldName] }, this.presence) as this;
   }
 
   /** Also allows `undefined`, or no such field. In JSON, this is `null`. */
@@ -111,6 +120,7 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
       write: (given) => (given === undefined ? json : write(given)),
       schema: (definitions) => ({ ...this.schema(definitions), default: json }),
       shape: [Kind.default, this.shape, value],
+      aliases: this.aliases,
     };
     return new Type(parts, "default");
   }
@@ -133,8 +143,9 @@ export function encodeJson(type: AnyType, value: unknown, what: string): Bytes {
   return host.toJson(json);
 }
 
-function orNothing<T, N>({ read, write, schema, shape }: AnyType<T>, nothing: N): Parts<T | N> {
+function orNothing<T, N>({ read, write, schema, shape, aliases }: AnyType<T>, nothing: N): Parts<T | N> {
   return {
+    aliases,
     shape: [Kind.maybe, shape, nothing],
     read: (json) => (json === undefined || json === null ? nothing : read(json)),
     write: (value) => (value === undefined || value === null ? null : write(value)),
