@@ -25,7 +25,7 @@ type QuorateExport =
  * Handles the calls of an export, and returns the whole outcome, such as `"\0" + host.toJson(response)`.
  * `tag` is the tag of the header, or the kind of payload for the two JSON functions.
  *
- * An exception, or a promise that is left with work to do, ends the call with the trap `panicked`.
+ * An exception, or a promise that is left rejected or pending, ends the call with the trap `panicked`.
  */
 type QuorateHandler = (tag: number) => QuorateBytes;
 
@@ -69,6 +69,8 @@ interface QuorateHost {
   session(): QuorateBytes | undefined;
   /** The same bytes as `Random::fill` in Rust. `Math.random()` takes its numbers from this generator too. */
   randomBytes(length: number): QuorateBytes;
+  /** Calls `work`. If it uses the header, random numbers or the store, the call ends with the trap `message`. */
+  callPure<A, R>(work: (argument: A) => R, argument: A, message: string): R;
 
   // The imports.
 
@@ -101,11 +103,14 @@ interface QuorateHost {
    * Encodes JSON in UTF-8, with the escapes of serde_json. It differs from `JSON.stringify`:
    * - A bigint becomes a JSON number. Fields keep the order of their creation, even those like "1".
    * - NaN, infinity, half of a surrogate pair and more than 127 levels are a TypeError. So are functions,
-   *   symbols, getters, and objects such as Map and Date. `toJSON` is not called.
+   *   symbols, getters, a bigint of over 310 characters, and objects such as Map and Date.
+   *   `toJSON` is not called.
    *
    * Fields with the value `undefined` are left out, and elsewhere it becomes `null`. `JSON.rawJSON` works.
    */
   toJson(value: unknown): QuorateBytes;
+  /** The same as `toJson`, but `undefined` if the JSON has more than so many levels. */
+  toJsonWithin(value: unknown, levels: number): QuorateBytes | undefined;
   /** Decodes JSON. An integer beyond ±(2^53 - 1) becomes a bigint. Invalid JSON is a SyntaxError. */
   fromJson(json: QuorateBytes): unknown;
   /** Encodes an unsigned integer of 1 to 8 bytes, little-endian. One that does not fit is a RangeError. */

@@ -68,7 +68,8 @@ const hex = (expression) => Buffer.from(JSON.parse(run(expression)), "latin1").t
 test("JSON is read and written unchanged", () => {
   const nested = "[".repeat(127) + "]".repeat(127);
   const texts = String.raw`null true false 0 -1 2147483648 9007199254740991 -9007199254740992 1.5 -2.5e-7 1e+21
-    18446744073709551615 -170141183460469231731687303715884105728 "" "a\"\\\b\f\n\r\t\u0000\u001f/" "ÿé€😀�"
+    18446744073709551615 -170141183460469231731687303715884105728 ${"7".repeat(300)}
+    "" "a\"\\\b\f\n\r\t\u0000\u001f/" "ÿé€😀�"
     [] {} [1,[2,{"a":null}]] {"b":1,"2":2,"1":3,"é":4,"Ã©":5,"":6,"__proto__":{"x":7}} ${nested}`;
   for (const text of texts.split(/\s+/)) assert.equal(run(`host.fromJson(${literal(text)})`), text);
   const other = String.raw` { "\u0061" : [ "\ud83d\ude00\/" , 1E2 ] } `;
@@ -161,6 +162,29 @@ test("failure has the position in the source", () => {
     assert.throws(() => build(`\ntry { ${code}; } catch {}`), /src\/a.ts:12: .* not in top-level code/, code);
   }
   assert.throws(() => build("for (;;);"), /top-level code runs too long/);
+});
+
+test("promise that is left rejected or pending fails the call", () => {
+  const rejected = /src\/a.ts:\d+: an `async` function or a promise has failed.*: Error: no/;
+  assert.throws(() => run("[1].forEach(async () => { throw Error('no'); }); 1"), rejected);
+  assert.throws(() => run("Promise.reject(Error('no')); 1"), rejected);
+  assert.throws(() => build("(async () => { throw Error('no'); })();"), rejected);
+  for (const code of [
+    "new Promise(() => {})",
+    "(async () => await 1)()",
+    "Promise.reject().catch(() => {})",
+  ]) {
+    assert.throws(() => run(`${code}; 1`), /a module cannot wait/, code);
+  }
+  assert.equal(run("[1].forEach(async () => {}); 1"), "1");
+});
+
+test("pure function has no time, random numbers or store", () => {
+  for (const code of ["Date.now()", "Math.random()", "host.get('k')"]) {
+    assert.throws(() => run(`host.callPure(() => { try { ${code}; } catch {} }, 0, "impure")`), /impure/);
+  }
+  const afterwards = `try { host.callPure(() => null.a, 0, ""); } catch {} host.time()`;
+  assert.equal(run(afterwards), String(TIME_US));
 });
 
 test("module has only its own exports, and builds repeat", () => {

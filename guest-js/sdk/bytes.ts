@@ -1,10 +1,9 @@
 // Conversions of byte strings.
 
-import { type Bytes, host } from "./runtime.ts";
+import { type Bytes, host, isInModule } from "./runtime.ts";
 import { Kind, type Shape } from "./types/shape.ts";
 
 const UUID: Shape = [Kind.uuid];
-const BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 const DIGIT_PAIRS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
 /** Returns the length of a string in UTF-8. Limits on keys and values count these bytes. */
@@ -68,29 +67,25 @@ export function fromArray(array: Uint8Array): Bytes {
   return bytes;
 }
 
+/** QuickJS has these functions, but Node.js 20 and its types lack them. */
+const Native = Uint8Array as unknown as {
+  fromBase64(text: string): Uint8Array;
+  prototype: { toBase64(this: Uint8Array): string };
+};
+
 export function toBase64(array: Uint8Array): string {
-  const groups = [];
-  for (let at = 0; at < array.length; at += 3) {
-    const bits = ((array[at] ?? 0) << 16) | ((array[at + 1] ?? 0) << 8) | (array[at + 2] ?? 0);
-    const group = `${BASE64[bits >> 18]}${BASE64[(bits >> 12) & 63]}${BASE64[(bits >> 6) & 63]}${BASE64[bits & 63]}`;
-    groups.push(at + 3 > array.length ? group.slice(0, array.length - at + 1).padEnd(4, "=") : group);
-  }
-  return groups.join("");
+  return isInModule ? Native.prototype.toBase64.call(array) : btoa(fromArray(array));
 }
 
-/** Returns `undefined` unless `text` is base64 with padding. */
+/** Returns `undefined` unless `text` is base64 as `toBase64` writes it. Rust reads no other either. */
 export function fromBase64(text: string): Uint8Array | undefined {
-  if (text.length % 4 !== 0) return undefined;
-  const digits = text.length - (text.endsWith("==") ? 2 : text.endsWith("=") ? 1 : 0);
-  const array = new Uint8Array((digits * 3) >> 2);
-  let bits = 0;
-  for (let at = 0; at < digits; at++) {
-    const digit = BASE64.indexOf(text.charAt(at));
-    if (digit < 0) return undefined;
-    bits = (bits << 6) | digit;
-    if (at % 4 !== 0) array[(((at + 1) * 3) >> 2) - 1] = bits >> (6 - 2 * (at % 4));
+  try {
+    const array = isInModule ? Native.fromBase64(text) : toArray(atob(text));
+    return toBase64(array) === text ? array : undefined;
+  } catch (error) {
+    if (isInModule && !(error instanceof SyntaxError)) throw error;
+    return undefined;
   }
-  return array;
 }
 
 /** Shows bytes in a message. It has no backslash, which nodes would escape again. */

@@ -64,7 +64,8 @@ export class Calls {
     if (callee.form === "none") return callee === this.unnamed ? null : callee.name;
     const content = callee.args.write(args);
     if (content === BAD) throw wrongType(`the argument of ${callee.name}`);
-    return callee === this.unnamed ? content : { [callee.name]: content };
+    if (callee === this.unnamed) return content ?? null;
+    return content === undefined ? callee.name : { [callee.name]: content };
   }
 
   /** Reads the call in the input, from `offset` on. */

@@ -94,7 +94,7 @@ export type Ignored = void | null | boolean | number | bigint | string | (object
 /** Returns the result of a function of the module, unless it is a promise. */
 export function synchronous<T>(result: T): T {
   if (typeof result === "object" && result instanceof Promise) {
-    throw new TypeError("a handler returned a promise: it runs in one step, so remove `async`");
+    throw new TypeError("a function returned a promise: a module runs in one step, so remove `async`");
   }
   return result;
 }

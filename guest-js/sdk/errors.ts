@@ -20,7 +20,7 @@ export class Refusal extends Error {
   static readonly MALFORMED_STATE = 0xffff_0002;
   /** An encoded key has more than 1,024 bytes. */
   static readonly KEY_TOO_LONG = 0xffff_0004;
-  /** A value has more than 1 MiB, or a job more than 128 KiB. */
+  /** A value has more than 1 MiB or 100 levels, or a job more than 128 KiB. */
   static readonly VALUE_TOO_LARGE = 0xffff_0005;
   /** The module does not have this migration. */
   static readonly NO_MIGRATION = 0xffff_0006;

@@ -123,14 +123,19 @@ static _Noreturn void fail_here(const char *message) {
     fail_at(error);
 }
 
+static _Noreturn void fail_with_error(const char *preface, JSValueConst error) {
+    const char *message = JS_ToCString(context, error);
+    if (!message) message = "an exception that cannot be shown";
+    report.length = 0;
+    add_string_to_report(preface);
+    if (!JS_IsError(error)) add_string_to_report("thrown value: ");
+    add_to_report(message, strnlen(message, MESSAGE_BYTES_MAX));
+    fail_at(error);
+}
+
 static _Noreturn void fail_with_exception(void) {
     JSValue error = JS_GetException(context);
     /* QuickJS throws null if it has no memory for an error. */
     if (JS_IsNull(error)) fail("out of memory, or `throw null`");
-    const char *message = JS_ToCString(context, error);
-    if (!message) message = "an exception that cannot be shown";
-    report.length = 0;
-    if (!JS_IsError(error)) add_string_to_report("thrown value: ");
-    add_to_report(message, strnlen(message, MESSAGE_BYTES_MAX));
-    fail_at(error);
+    fail_with_error("", error);
 }

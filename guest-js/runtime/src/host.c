@@ -40,6 +40,17 @@ HOST_FUNCTION(session) {
     return header()->has_session ? new_bytes(ctx, header()->session, SESSION_BYTES) : JS_UNDEFINED;
 }
 
+HOST_FUNCTION(call_pure) {
+    const Header *outer = call.header;
+    const JSValue *outer_impurity = call.impurity;
+    call.header = NULL;
+    call.impurity = &arguments[2];
+    JSValue result = JS_Call(ctx, arguments[0], JS_UNDEFINED, 1, &arguments[1]);
+    call.header = outer;
+    call.impurity = outer_impurity;
+    return result;
+}
+
 HOST_FUNCTION(random_bytes) {
     uint32_t length;
     if (to_size(ctx, arguments[0], &length)) return JS_EXCEPTION;
@@ -220,6 +231,16 @@ HOST_FUNCTION(to_string_key) {
 
 HOST_FUNCTION(to_json) { return encode_json(ctx, arguments[0]) ? JS_EXCEPTION : take_encoded(ctx); }
 
+HOST_FUNCTION(to_json_within) {
+    uint32_t levels_max;
+    if (to_size(ctx, arguments[1], &levels_max)) return JS_EXCEPTION;
+    levels_met = 0;
+    bool has_failed = encode_json(ctx, arguments[0]);
+    if (levels_met <= levels_max) return has_failed ? JS_EXCEPTION : take_encoded(ctx);
+    if (has_failed) JS_FreeValue(ctx, JS_GetException(ctx));
+    return JS_UNDEFINED;
+}
+
 static JSValue decode(JSContext *ctx, JSValueConst value, bool is_json) {
     JSString *bytes = to_bytes(ctx, value);
     if (!bytes) return JS_EXCEPTION;
@@ -305,6 +326,7 @@ static const HostFunction host_functions[] = {
     {"position", host_position, 0},
     {"session", host_session, 0},
     {"randomBytes", host_random_bytes, 1},
+    {"callPure", host_call_pure, 3},
     {"get", host_get, 1},
     {"getJson", host_get_json, 1},
     {"has", host_has, 1},
@@ -319,6 +341,7 @@ static const HostFunction host_functions[] = {
     {"toUtf8", host_to_utf8, 1},
     {"fromUtf8", host_from_utf8, 1},
     {"toJson", host_to_json, 1},
+    {"toJsonWithin", host_to_json_within, 2},
     {"fromJson", host_from_json, 1},
     {"toLittleEndian", host_to_little_endian, 2},
     {"fromLittleEndian", host_from_little_endian, 3},

@@ -4,10 +4,14 @@
 
 /* The limit of serde_json. */
 #define JSON_DEPTH_MAX 127
-/* An i128 with its sign. Longer integers become floats, since a bigint takes quadratic time. */
-#define INTEGER_CHARACTERS_MAX 40
+/* A bigint takes quadratic time. A longer integer is too large for a float too. */
+#define INTEGER_CHARACTERS_MAX 310
+
+/* The most levels that any JSON has had since this was reset. */
+static uint32_t levels_met;
 
 static int check_depth(JSContext *ctx, int depth) {
+    levels_met = max_uint32(levels_met, depth + 1);
     if (js_check_stack_overflow(ctx->rt, 0)) {
         JS_ThrowStackOverflow(ctx);
         return -1;
@@ -95,7 +99,11 @@ static int put_json(JSContext *ctx, JSValueConst value, int depth) {
         return 0;
     }
     if (JS_IsNumber(value)) return put_number(ctx, JS_VALUE_GET_FLOAT64(value));
-    if (JS_IsBigInt(value)) return put_temporary(ctx, JS_ToString(ctx, value), false);
+    if (JS_IsBigInt(value)) {
+        size_t start = encoded.size;
+        if (put_temporary(ctx, JS_ToString(ctx, value), false)) return -1;
+        return encoded.size - start <= INTEGER_CHARACTERS_MAX ? 0 : throw_type_error(ctx, "a bigint is too long for JSON");
+    }
     if (JS_IsBool(value) || JS_IsNull(value) || JS_IsUndefined(value)) {
         dbuf_putstr(&encoded, !JS_IsBool(value) ? "null" : JS_VALUE_GET_BOOL(value) ? "true" : "false");
         return 0;
@@ -242,7 +250,7 @@ static no_inline JSValue read_number(JsonReader *reader) {
     if (is_integer && integer_end - digits <= 18) {
         int64_t value = 0;
         while (digits < integer_end) value = 10 * value + (*digits++ - '0');
-        return new_signed(reader->ctx, is_negative ? -value : value);
+        return is_negative && !value ? js_float64(-0.0) : new_signed(reader->ctx, is_negative ? -value : value);
     }
     reserve(&encoded, 0);
     dbuf_put(&encoded, begin, reader->at - begin);

@@ -43,8 +43,10 @@ static JSContext *context;
 
 /* The call that is running. */
 static struct {
-    /* NULL during the build, and in the two JSON functions. */
+    /* NULL during the build, in the two JSON functions, and within `callPure`. */
     const Header *header;
+    /* Within `callPure`: the message for code that needs the header. */
+    const JSValue *impurity;
     /* The input behind the header, followed by a zero byte. NULL during the build. */
     const uint8_t *rest;
     size_t rest_length;
@@ -54,6 +56,7 @@ static struct {
 #include "bytes.c"
 #include "json.c"
 #include "exceptions.c"
+#include "promises.c"
 #include "system.c"
 #include "host.c"
 
@@ -107,7 +110,7 @@ static uint64_t dispatch(JSValueConst handler, bool has_header, uint8_t *bytes, 
     JSValue tag = js_int32(has_header ? call.header->tag : bytes[0]);
     JSValue returned = JS_Call(context, handler, JS_UNDEFINED, 1, (JSValueConst *)&tag);
     if (JS_IsException(returned)) fail_with_exception();
-    if (JS_IsJobPending(context->rt)) fail("a module cannot wait: remove `async`, `await` and promises");
+    if (check_promises(context)) fail("a module cannot wait: remove `async`, `await` and promises");
     JSString *result = to_bytes(context, returned);
     if (!result) fail_with_exception();
     JS_FreeValue(context, returned);
@@ -146,6 +149,7 @@ static void create_context(void) {
     allocator.js_malloc_usable_size = allocated_bytes;
     JSRuntime *runtime = JS_NewRuntime2(&allocator, NULL);
     JS_SetMaxStackSize(runtime, STACK_BYTES);
+    watch_promises(runtime);
     JSContext *ctx = context = JS_NewContextRaw(runtime);
     /* Without WeakRef and `performance`, which show the garbage collector and a clock. */
     if (JS_AddIntrinsicBaseObjects(ctx) || JS_AddIntrinsicDate(ctx) || JS_AddIntrinsicEval(ctx) ||
@@ -197,6 +201,7 @@ uint64_t build_load(char *source, size_t length, const Position *table, size_t c
     JS_FreeValue(ctx, checked(JS_Eval(ctx, source, length, BUNDLE, JS_EVAL_FLAG_STRICT)));
     for (int done; (done = JS_ExecutePendingJob(ctx->rt, &(JSContext *){NULL}));)
         if (done < 0) fail_with_exception();
+    check_promises(ctx);
     JS_SetInterruptHandler(ctx->rt, NULL, NULL);
     memset(source, 0, length);
     free(source);

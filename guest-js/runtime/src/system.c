@@ -3,7 +3,7 @@
 #define PAGE_BYTES 65536
 
 static void require_header(const char *message) {
-    if (!call.header) fail_here(message);
+    if (!call.header) fail_here(call.impurity ? JS_ToCString(context, *call.impurity) ?: message : message);
 }
 
 #define ONLY_IN_HANDLERS(subject) subject " only in a command, query or other handler, and not in top-level code"

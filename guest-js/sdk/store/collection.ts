@@ -2,9 +2,11 @@
 // encoded key. Values are JSON. The library for Rust stores the same bytes.
 
 import type { Context } from "../context.ts";
-import { malformedState } from "../errors.ts";
+import { malformedState, Refusal } from "../errors.ts";
 import { declare, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
+import { writeWhole } from "../types/containers.ts";
+import { fit } from "../types/fit.ts";
 import { BAD, reason, wrongType } from "../types/mismatch.ts";
 import type { AnyType, KeyCodec, KeyType } from "../types/type.ts";
 import type { Budget } from "./budget.ts";
@@ -12,6 +14,9 @@ import type { CapabilityList } from "./sessions.ts";
 import { checkKey, past, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
 
 const { getAs, fromJsonAs, toJsonAs, toKeyAs, fromKeyAs } = host;
+
+/** JSON has at most 127 levels, and a result may put a stored value into others. */
+const LEVELS_MAX = 100;
 
 export interface FiredTimer {
   /** In microseconds. */
@@ -102,7 +107,9 @@ export interface Values<V> {
   readonly decode: (bytes: Bytes) => V;
 }
 
-export function valuesOf<V>(name: string, { read, write, shape }: AnyType<V>): Values<V> {
+export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
+  const { read, shape } = type;
+  const write = writeWhole(type);
   const decode = (bytes: Bytes) => {
     let json: unknown;
     try {
@@ -115,9 +122,18 @@ export function valuesOf<V>(name: string, { read, write, shape }: AnyType<V>): V
     return value;
   };
   const encode = (value: unknown) => {
-    const json = write(value);
+    let json: unknown;
+    fit.isStoring = true;
+    try {
+      json = write(value);
+    } finally {
+      fit.isStoring = false;
+    }
     if (json === BAD) throw wrongType(`the value for ${name}`);
-    const bytes = host.toJson(json);
+    const bytes = host.toJsonWithin(json, LEVELS_MAX);
+    if (bytes === undefined) {
+      throw new Refusal(Refusal.VALUE_TOO_LARGE, `a value for ${name} has more than ${LEVELS_MAX} levels`);
+    }
     if (bytes.length > VALUE_BYTES_MAX) throw valueTooLarge("a value", bytes, VALUE_BYTES_MAX);
     return bytes;
   };

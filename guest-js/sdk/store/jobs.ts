@@ -49,7 +49,9 @@ export class Jobs<J> {
 
   /** Adds a job of up to 128 KiB, and returns its id. A free worker gets it at once. */
   submit(cx: Context, payload: J, settings?: Partial<JobSettings>): bigint {
-    const { capability, attempts = 10, leaseSeconds = 60 } = { ...this.settings, ...settings };
+    const capability = settings?.capability ?? this.settings.capability;
+    const attempts = settings?.attempts ?? this.settings.attempts ?? 10;
+    const leaseSeconds = settings?.leaseSeconds ?? this.settings.leaseSeconds ?? 60;
     if (!capability.includes("=") || byteLength(capability) > CAPABILITY_BYTES_MAX) {
       const message = `a job needs a capability such as resize=v1, of at most ${CAPABILITY_BYTES_MAX} bytes`;
       throw new Refusal(Refusal.INVALID_CAPABILITY, message);

@@ -41,7 +41,7 @@ export class StoredMap<K, V> extends Keyed<K> {
   update(cx: Context, key: K, change: (value: V) => V): V | undefined {
     const old = this.get(cx, key);
     if (old === undefined) return undefined;
-    const value = change(old);
+    const value = synchronous(change(old));
     this.set(cx, key, value);
     return value;
   }

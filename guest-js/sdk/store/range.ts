@@ -1,6 +1,7 @@
 // A part of a collection, in order. It is read as far as it is used.
 
 import { fromHex, toHex } from "../bytes.ts";
+import { synchronous } from "../context.ts";
 import { malformedPayload } from "../errors.ts";
 import type { Bytes } from "../runtime.ts";
 import { isObject } from "../types/object.ts";
@@ -11,6 +12,9 @@ import { after, KEY_BYTES_MAX, past, SCAN_KEYS_MAX } from "./store.ts";
 
 /** A page ends after the entry that reaches this number of bytes, so that it fits into an answer. */
 const PAGE_BYTES = 256 << 10;
+/** The limits for the entries that the filter of one page skips. They leave fuel for the rest of the operation. */
+const SKIPPED_MAX = 10_000;
+const SKIPPED_BYTES_MAX = 4 << 20;
 const INEQUALITIES = ["gt", "gte", "lt", "lte"];
 const SKIPPED: unique symbol = Symbol("skipped");
 
@@ -80,26 +84,36 @@ export class Range<T> implements Iterable<T> {
   declare private readonly decode: (key: Bytes, value: Bytes) => T | typeof SKIPPED;
   /** Finds the row for the entry of an index. */
   declare private readonly rowOf: ((key: Bytes) => Entry) | undefined;
+  /** `decode` up to the last filter, if there is one. */
+  declare private readonly sieve: Range<unknown>["decode"] | undefined;
 
-  constructor(span: Span, flags: number, decode: Range<T>["decode"], rowOf?: (key: Bytes) => Entry) {
+  constructor(
+    span: Span,
+    flags: number,
+    decode: Range<T>["decode"],
+    rowOf?: (key: Bytes) => Entry,
+    sieve?: Range<unknown>["decode"],
+  ) {
     this.span = span;
     this.flags = flags;
     this.decode = decode;
     this.rowOf = rowOf;
+    this.sieve = sieve;
   }
 
   /** Starts with the largest key. */
   descending(): Range<T> {
-    return new Range(this.span, this.flags | DESCENDING, this.decode, this.rowOf);
+    return new Range(this.span, this.flags | DESCENDING, this.decode, this.rowOf, this.sieve);
   }
 
   map<U>(convert: (item: T) => U): Range<U> {
-    return this.converted(convert);
+    return new Range<U>(this.span, this.flags, this.followedBy(convert), this.rowOf, this.sieve);
   }
 
   /** Skipped items are read too. An index is cheaper. */
   filter(keep: (item: T) => boolean): Range<T> {
-    return this.converted<T>((item) => (keep(item) ? item : SKIPPED));
+    const sieve = this.followedBy((item) => (synchronous(keep(item)) ? item : SKIPPED));
+    return new Range<T>(this.span, this.flags, sieve, this.rowOf, sieve);
   }
 
   first(): T | undefined {
@@ -109,10 +123,11 @@ export class Range<T> implements Iterable<T> {
   take(count: number): T[] {
     const items: T[] = [];
     const next = cursor(this.span.start, this.span.end, this.flags, Math.min(clamped(count, 1), 64));
+    const met = this.metRows();
     while (items.length < count) {
       const entry = next();
       if (!entry) break;
-      const item = this.itemOf(entry);
+      const item = this.itemOf(entry, met);
       if (item !== SKIPPED) items.push(item);
     }
     return items;
@@ -124,31 +139,50 @@ export class Range<T> implements Iterable<T> {
 
   *[Symbol.iterator](): Iterator<T> {
     const next = cursor(this.span.start, this.span.end, this.flags);
+    const met = this.metRows();
     for (let entry = next(); entry; entry = next()) {
-      const item = this.itemOf(entry);
+      const item = this.itemOf(entry, met);
       if (item !== SKIPPED) yield item;
     }
   }
 
   /**
    * Returns the items behind the cursor `previous`, which is `next` of the previous page. A page has `limit`
-   * items, from 1 to 10,000, but ends after 256 KiB were read. So only `next` tells whether there is more.
+   * items, from 1 to 10,000, but ends after 256 KiB. So only `next` tells whether there is more.
+   *
+   * `next` is the key of the last item. A client can read it, so it is never that of an item that `filter` skips.
    */
   page(previous: string | null | undefined, limit: number): Page<T> {
     const length = clamped(limit, 1);
     const { prefix, start, end } = previous ? this.behind(previous) : this.span;
     const next = cursor(start, end, this.flags, Math.min(length + 1, 64));
     const items: T[] = [];
-    let bytes = 0;
+    const met = this.metRows();
     let last = "";
+    let bytes = 0;
+    let skipped = 0;
+    let skippedBytes = 0;
     for (let entry = next(); entry; entry = next()) {
-      if (items.length === length || bytes >= PAGE_BYTES)
+      const isFull = items.length === length || bytes >= PAGE_BYTES;
+      // A full page has a cursor only if another item follows.
+      const decode = isFull ? this.sieve : this.decode;
+      if (!decode || skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX) {
+        if (items.length === 0) throw skipsTooMany(prefix);
         return { items, next: toHex(last.slice(prefix.length)) };
-      last = entry[0];
-      const row = this.rowOf ? this.rowOf(last) : entry;
-      const item = this.decode(row[0], row[1]);
-      if (item !== SKIPPED) items.push(item);
-      bytes += last.length + row[1].length;
+      }
+      const row = this.rowOf ? this.rowOf(entry[0]) : entry;
+      const item = met && !isNew(met, row[0]) ? SKIPPED : decode(row[0], row[1]);
+      const size = entry[0].length + row[1].length;
+      if (item === SKIPPED) {
+        skipped++;
+        skippedBytes += size;
+      } else if (isFull) {
+        return { items, next: toHex(last.slice(prefix.length)) };
+      } else {
+        items.push(item as T);
+        last = entry[0];
+        bytes += size;
+      }
     }
     return { items, next: null };
   }
@@ -165,16 +199,30 @@ export class Range<T> implements Iterable<T> {
     return last < start ? this.span : { prefix, start: after(last), end };
   }
 
-  private itemOf(entry: Entry): T | typeof SKIPPED {
-    const row = this.rowOf ? this.rowOf(entry[0]) : entry;
-    return this.decode(row[0], row[1]);
+  /** A loop that changes the field of an index moves the row, and must not meet it again. */
+  private metRows(): Set<Bytes> | undefined {
+    return this.rowOf && this.span.keyEnd === undefined ? new Set() : undefined;
   }
 
-  private converted<U>(convert: (item: T) => U | typeof SKIPPED): Range<U> {
-    const decode = (key: Bytes, value: Bytes) => {
+  private itemOf(entry: Entry, met: Set<Bytes> | undefined): T | typeof SKIPPED {
+    const row = this.rowOf ? this.rowOf(entry[0]) : entry;
+    return met && !isNew(met, row[0]) ? SKIPPED : this.decode(row[0], row[1]);
+  }
+
+  private followedBy<U>(convert: (item: T) => U | typeof SKIPPED): Range<U>["decode"] {
+    return (key, value) => {
       const item = this.decode(key, value);
       return item === SKIPPED ? SKIPPED : convert(item);
     };
-    return new Range<U>(this.span, this.flags, decode, this.rowOf);
   }
+}
+
+/** Adds a key, and returns false if the set has it already. */
+function isNew(met: Set<Bytes>, key: Bytes): boolean {
+  return met.size < met.add(key).size;
+}
+
+function skipsTooMany(prefix: Bytes): RangeError {
+  const remedy = "use an index whose field begins with what the filter compares";
+  return new RangeError(`the filter of a page of ${prefix.slice(0, -1)} skips too many rows: ${remedy}`);
 }

@@ -1,6 +1,6 @@
 // An index of a table. Its stored keys consist of a field and the key of a row, and have no values.
 
-import type { ReadContext } from "../context.ts";
+import { type ReadContext, synchronous } from "../context.ts";
 import { malformedState, Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { BAD } from "../types/mismatch.ts";
@@ -10,6 +10,8 @@ import { type Keys, keysOf, type Values } from "./collection.ts";
 import { type Entry, firstKey, KEYS_ONLY } from "./cursor.ts";
 import { type Bounds, Range, type Span, spanOf } from "./range.ts";
 
+const { callPure, toKeyAs } = host;
+
 /** An index as its table sees it. */
 export class StoredIndex<F, K, V> {
   readonly name: string;
@@ -18,6 +20,7 @@ export class StoredIndex<F, K, V> {
   readonly fields: Keys<F>;
   private readonly shape: Shape;
   private readonly field: (row: V) => F | null | undefined;
+  private readonly impurity: string;
   private readonly rowKeys: Keys<K>;
 
   constructor(
@@ -33,15 +36,16 @@ export class StoredIndex<F, K, V> {
     this.isUnique = isUnique;
     this.shape = type.shape;
     this.field = field;
+    this.impurity = `the function of the index ${name} may use only its row: no time, random numbers or other data`;
     this.rowKeys = rowKeys;
   }
 
   /** Returns the entry for the row with this stored key, if the row belongs in the index. */
   entryOf(rowKey: Bytes, row: V): Bytes | undefined {
-    const field = this.field(row);
+    const field = callPure(this.field, row, this.impurity);
     if (field === undefined || field === null) return undefined;
     const start =
-      host.toKeyAs(this.shape, field, this.prefix) ?? this.prefix + this.fields.codec.encode(field);
+      toKeyAs(this.shape, field, this.prefix) ?? this.prefix + this.fields.codec.encode(synchronous(field));
     return start + rowKey.slice(this.rowKeys.prefix.length);
   }
 
@@ -95,7 +99,7 @@ export class Index<F, K, V> {
   /** Returns the keys of the rows, without reading the rows. */
   keys(_cx: ReadContext, bounds?: Bounds<F>): Range<K> {
     const span = spanOf(this.stored.fields, bounds);
-    return new Range(span, KEYS_ONLY, (entry) => this.rowKeys.decode(this.rowKeyOf(entry, span)));
+    return new Range(span, KEYS_ONLY, this.rowKeys.decode, (entry) => [this.rowKeyOf(entry, span), ""]);
   }
 
   private rows<T>(bounds: Bounds<F> | undefined, decode: (key: Bytes, value: Bytes) => T): Range<T> {

@@ -180,7 +180,10 @@ export class TableRepair<K, V> implements Collection {
     if (key === undefined || value === undefined) return true;
     budget.spend(value.length);
     const row = this.decoded(value);
-    return row !== undefined && index.entryOf(key, row) !== entry;
+    if (row === undefined) return false;
+    // A function may change the row, as `sort` does. So they run in the order of a write.
+    for (const earlier of this.indexes.slice(0, this.indexes.indexOf(index))) earlier.entryOf(key, row);
+    return index.entryOf(key, row) !== entry;
   }
 
   private decoded(value: Bytes): V | undefined {

@@ -8,7 +8,7 @@ import { declareCollection } from "./collection.ts";
 import { StoredMap } from "./map.ts";
 import type { Pass } from "./migration.ts";
 import { type Bounds, clamped } from "./range.ts";
-import { checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
+import { atomically, checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
 import { Index, StoredIndex } from "./table-index.ts";
 import { TableRepair } from "./table-repair.ts";
 
@@ -31,7 +31,7 @@ export class Table<K, V> extends StoredMap<K, V> {
 
   /**
    * Adds an index, which becomes a property of the table. `field` returns the field of a row, or `undefined`
-   * to leave the row out. It must depend only on the row. A deployment fills a new or changed index.
+   * to leave the row out. It must depend only on the row, so it has no clock. A deployment fills a new or changed index.
    */
   index<Name extends string, F extends Exact>(
     property: Name,
@@ -49,7 +49,9 @@ export class Table<K, V> extends StoredMap<K, V> {
   override readonly set = (_cx: Context, key: K, value: V): void => {
     const stored = this.storedKeys.encode(key);
     const bytes = this.storedValues.encode(value);
-    this.updateIndexes(0, stored, this.storedValues.load(stored), value);
+    // Storing may change a value, such as the order of its keys. Its entries are later found from the stored one.
+    const row = this.storedIndexes.length > 0 ? this.storedValues.decode(bytes) : undefined;
+    this.updateIndexes(0, stored, this.storedValues.load(stored), row);
     put(stored, bytes);
   };
 
@@ -61,7 +63,9 @@ export class Table<K, V> extends StoredMap<K, V> {
 
   override deleteRange(cx: Context, bounds: Bounds<K>, limit: number): number {
     const keys = this.keys(cx, bounds).take(clamped(limit, 0));
-    for (const key of keys) this.delete(cx, key);
+    atomically(() => {
+      for (const key of keys) this.delete(cx, key);
+    });
     return keys.length;
   }
 

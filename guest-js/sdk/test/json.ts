@@ -15,7 +15,12 @@ export function parse(text: string): unknown {
   );
 }
 
+/** Keeps -0, and writes a large number so that nobody takes it for a bigint. */
 export function stringify(json: unknown): string {
-  const marked = JSON.stringify(json, (_, value) => (typeof value === "bigint" ? `${MARK}${value}` : value));
-  return marked.replace(new RegExp(`"${MARK}(-?\\d+)"`, "g"), "$1");
+  const marked = JSON.stringify(json, (_, value) => {
+    if (typeof value === "bigint") return `${MARK}${value}`;
+    if (Object.is(value, -0)) return `${MARK}-0.0`;
+    return Number.isInteger(value) && !Number.isSafeInteger(value) ? MARK + value.toExponential() : value;
+  });
+  return marked.replace(new RegExp(`"${MARK}([^"]+)"`, "g"), "$1");
 }

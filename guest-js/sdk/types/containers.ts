@@ -2,12 +2,22 @@
 
 import { host, isInModule } from "../runtime.ts";
 import type { Definitions } from "./definitions.ts";
+import { fit } from "./fit.ts";
 import { BAD, type Bad, inside, mismatch, wrongType } from "./mismatch.ts";
+import { floatJson } from "./numbers.ts";
 import { isObject } from "./object.ts";
 import { Kind } from "./shape.ts";
 import { type AnyType, type Infer, type KeyCodec, type KeyType, Type } from "./type.ts";
 
 type Convert = (value: unknown) => unknown;
+
+/** Returns `write` for a value that is no field of an object, and so cannot be left out. */
+export function writeWhole({ write, hasNull, hasUndefined }: AnyType): Convert {
+  if (!(hasNull && hasUndefined)) return write;
+  const expected = "null or a value, because only a field of an object can be both undefined and null";
+  return (value) =>
+    value === undefined && fit.isStoring ? mismatch(expected, value) : (write(value) ?? null);
+}
 
 export function array<T>(item: AnyType<T>): Type<T[]> {
   const each = (convert: Convert) => (items: unknown) => {
@@ -22,7 +32,7 @@ export function array<T>(item: AnyType<T>): Type<T[]> {
   };
   return new Type({
     read: each(item.read),
-    write: each(item.write),
+    write: each(writeWhole(item)),
     schema: (definitions) => ({ type: "array", items: item.schema(definitions) }),
     shape: [Kind.array, item.shape],
   });
@@ -49,7 +59,7 @@ export function tuple<D extends AnyType[]>(items: D): TupleType<D> {
   const keys = items.map((item) => item.key);
   return new Type({
     read: each(items.map((item) => item.read)),
-    write: each(items.map((item) => item.write)),
+    write: each(items.map(writeWhole)),
     schema: (definitions) => ({
       type: "array",
       prefixItems: items.map((item) => item.schema(definitions)),
@@ -109,22 +119,30 @@ function eachValue(value: unknown, keysOf: (value: object) => string[], convert:
 }
 
 export function record<T>(item: AnyType<T>): Type<Record<string, T>> {
+  const write = writeWhole(item);
   return new Type({
     read: (value) => eachValue(value, Object.keys, item.read) as Record<string, T> | Bad,
-    write: (value) => eachValue(value, sortedKeys, item.write),
+    write: (value) => eachValue(value, sortedKeys, write),
     schema: (definitions) => ({ type: "object", additionalProperties: item.schema(definitions) }),
   });
 }
 
 export function recursive<T>(name: string, describe: (self: Type<T>) => Type<T>): Type<T> {
-  const schema = (definitions: Definitions) => whole.schema(definitions);
-  const self: Type<T> = new Type({
-    read: (value) => whole.read(value),
-    write: (value) => whole.write(value),
-    schema: (definitions) => definitions.refer(name, schema),
-  });
-  const whole = describe(self);
-  return self;
+  let whole: Type<T> | undefined;
+  const schema = (definitions: Definitions) => (whole as Type<T>).schema(definitions);
+  const self = (hasNull: boolean, hasUndefined: boolean) =>
+    new Type<T>({
+      read: (value) => (whole ? whole.read(value) : mismatch(`no ${name} within its own description`, value)),
+      write: (value) => (whole as Type<T>).write(value),
+      schema: (definitions) => definitions.refer(name, schema),
+      hasNull,
+      hasUndefined,
+    });
+  whole = describe(self(false, false));
+  const known = self(whole.hasNull, whole.hasUndefined);
+  // `self.optional()` depends on these two.
+  if (known.hasNull || known.hasUndefined) whole = describe(known);
+  return known;
 }
 
 export type Json = null | boolean | number | bigint | string | Json[] | { [key: string]: Json };
@@ -132,15 +150,23 @@ export type Json = null | boolean | number | bigint | string | Json[] | { [key: 
 function writeJson(value: unknown): unknown {
   if (Array.isArray(value)) return jsonArray.write(value);
   if (isObject(value)) return eachValue(value, sortedKeys, writeJson);
-  const isJson =
-    value === null || ["string", "boolean", "bigint"].includes(typeof value) || Number.isFinite(value);
-  return isJson ? value : mismatch("JSON", value);
+  if (Number.isFinite(value)) {
+    return Number.isSafeInteger(value) && !Object.is(value, -0) ? value : floatJson(value as number);
+  }
+  if (typeof value === "bigint") {
+    const isNumber = fit.isStoring && Number.isSafeInteger(Number(value));
+    return isNumber ? mismatch("a number, because JSON has a bigint only beyond 2^53", value) : value;
+  }
+  return value === null || typeof value === "string" || typeof value === "boolean"
+    ? value
+    : mismatch("JSON", value);
 }
 
 export const json = new Type<Json>({
   read: (value) => (value === undefined ? mismatch("JSON", value) : (value as Json)),
   write: writeJson,
   schema: () => ({}),
+  hasNull: true,
 });
 
 const jsonArray = array(json);

@@ -42,7 +42,8 @@ export function restore(earlier: Mismatch): Bad {
 /** Describes the last mismatch. */
 export function reason(): string {
   const { expected, value, path } = last;
-  if (value === undefined && path !== "") return `missing field \`${path}\``;
+  const isField = !/(^|\.)\d*$/.test(path);
+  if (value === undefined && isField) return `missing field \`${path}\``;
   const shown = inspect(typeof value === "string" ? value.slice(0, SHOWN_CHARS_MAX) : value, 0);
   const got = shown.length > SHOWN_CHARS_MAX ? `${shown.slice(0, SHOWN_CHARS_MAX)}...` : shown;
   return `expected ${expected}, but got ${got}${path === "" ? "" : `, in the field \`${path}\``}`;

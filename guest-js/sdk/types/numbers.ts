@@ -1,6 +1,7 @@
 // Integers, floating-point numbers and times. None of them rounds an integer.
 
 import { host, isInModule } from "../runtime.ts";
+import { inexact } from "./fit.ts";
 import { BAD, type Bad, mismatch, wrongType } from "./mismatch.ts";
 import { Kind } from "./shape.ts";
 import { type KeyCodec, type KeyType, keyType, Type } from "./type.ts";
@@ -84,7 +85,7 @@ export function bigInteger(isSigned: boolean): KeyType<bigint> {
 }
 
 /** Returns a number as serde_json writes an `f64`, such as `1.0` and `1e+16`. */
-function floatJson(value: number): unknown {
+export function floatJson(value: number): unknown {
   const size = Math.abs(value);
   const hasExponent = size >= 1e16 || (size < 1e-5 && size !== 0);
   if (!isInModule || (!hasExponent && value % 1 !== 0)) return value;
@@ -92,13 +93,17 @@ function floatJson(value: number): unknown {
   return (JSON as unknown as { rawJSON(text: string): unknown }).rawJSON(text);
 }
 
+/** Returns true if the integer is this number, or its shortest digits, which `JSON.stringify` fills up with zeros. */
+function standsFor(integer: bigint, value: number): boolean {
+  if (!Number.isFinite(value)) return false;
+  const digits = value.toExponential().replace(/\.|e.*/g, "");
+  return BigInt(value) === integer || `${integer}`.replace(/0+$/, "") === digits;
+}
+
 export const float = new Type<number>({
   read(json) {
-    const value = typeof json === "bigint" ? Number(json) : json;
-    const isExact = typeof json !== "bigint" || (Number.isFinite(value) && BigInt(value as number) === json);
-    return isExact && Number.isFinite(value)
-      ? (value as number)
-      : mismatch("a number that needs no rounding", json);
+    const isExact = typeof json === "bigint" ? standsFor(json, Number(json)) : Number.isFinite(json);
+    return isExact ? Number(json) : mismatch("a number that needs no rounding", json);
   },
   write: (value) =>
     Number.isFinite(value) ? floatJson(value as number) : mismatch("a finite number", value),
@@ -122,7 +127,7 @@ const EXACT_MICROS_MAX = 2 ** 43 * 1000;
 
 function fromMicros(json: unknown): number | Bad {
   if (typeof json === "number" && json >= 0 && json < EXACT_MICROS_MAX && isSafeInteger(json))
-    return json / 1000;
+    return json / 1000 + 0;
   if (typeof json === "bigint" || isSafeInteger(json)) {
     const micros = BigInt(json as number | bigint);
     const millis = Number(micros / 1000n) + Number(micros % 1000n) / 1000;
@@ -133,7 +138,10 @@ function fromMicros(json: unknown): number | Bad {
 
 export const timestamp = keyType<number>({
   read: fromMicros,
-  write: toMicros,
+  write(millis) {
+    const micros = toMicros(millis);
+    return micros === BAD || fromMicros(micros) === millis ? micros : inexact(micros);
+  },
   schema: () => integerSchema(64, false),
   shape: [Kind.timestamp],
   key: integerKey(64, false, fromMicros, toMicros),

@@ -1,8 +1,9 @@
 // Objects with fixed fields.
 
 import type { Definitions, JsonSchema } from "./definitions.ts";
+import { DROPPED, fit, inexact } from "./fit.ts";
 import { BAD, inside, mismatch } from "./mismatch.ts";
-import { objectShape } from "./shape.ts";
+import { OTHER, objectShape } from "./shape.ts";
 import { type AnyType, type Infer, type Presence, Type } from "./type.ts";
 
 export type Fields = Record<string, AnyType>;
@@ -26,18 +27,31 @@ export function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
+/** These have their content elsewhere, so a type whose fields are all optional would take them, and lose it. */
+const WITHOUT_FIELDS = [Uint8Array, Map, Set, Date, Promise];
+
+export function hasFields(value: unknown): value is Record<string, unknown> {
+  return (
+    isObject(value) && (value.constructor === Object || !WITHOUT_FIELDS.some((it) => value instanceof it))
+  );
+}
+
 /** Returns a function that converts the fields of an object in order, and drops all others. */
 function converter(steps: Step[]): (value: unknown) => never {
   const fields = steps.map((step) => ({ ...step, isInherited: step.from in Object.prototype }));
+  const known = new Set(steps.map((step) => step.from));
   return (value) => {
-    if (!isObject(value)) return mismatch("an object", value) as never;
+    if (!hasFields(value)) return mismatch("an object", value) as never;
     const result: Record<string, unknown> = {};
     // The interpreter needs several times as long for `for ... of`.
     for (let at = 0; at < fields.length; at++) {
       const { from, to, convert, isInherited } = fields[at] as (typeof fields)[number];
       const converted = convert(isInherited && !Object.hasOwn(value, from) ? undefined : value[from]);
       if (converted === BAD) return inside(from) as never;
-      if (converted !== undefined) result[to] = converted;
+      if (converted !== undefined || isInherited) result[to] = converted;
+    }
+    if (fit.isComparing) {
+      for (const name in value) if (!known.has(name) && value[name] !== undefined) fit.distance += DROPPED;
     }
     return result as never;
   };
@@ -53,7 +67,7 @@ function renaming(renames: [old: string, name: string][], read: (json: unknown) 
       if (!Object.hasOwn(json, old)) continue;
       if (Object.hasOwn(renamed, name))
         return mismatch(`only one of \`${name}\` and \`${old}\``, json) as never;
-      renamed[name] = json[old];
+      renamed[name] = inexact(json[old]);
       delete renamed[old];
     }
     return read(renamed);
@@ -79,9 +93,13 @@ export function object<F extends Fields>(fields: F, jsonName = (name: string) =>
     type: "object",
     properties: Object.fromEntries(all.map(({ json, type }) => [json, property(type, definitions)])),
     required: all
-      .filter(({ type }) => !definitions.isSent || type.presence === "required")
+      .filter(({ type }) =>
+        definitions.isSent ? type.presence === "required" : !(type.hasNull && type.hasUndefined),
+      )
       .map((it) => it.json),
   });
+  // The runtime would give such a field no property, and the module would find that of the prototype.
+  const hidesInherited = all.some(({ name, type }) => type.hasUndefined && name in Object.prototype);
   return new Type({
     read: renaming(
       renames,
@@ -89,7 +107,9 @@ export function object<F extends Fields>(fields: F, jsonName = (name: string) =>
     ),
     write: converter(all.map(({ name, json, type }) => ({ from: name, to: json, convert: type.write }))),
     schema,
-    shape: objectShape(all.map(({ name, json, type }) => ({ name, json, shape: type.shape }))),
+    shape: hidesInherited
+      ? OTHER
+      : objectShape(all.map(({ name, json, type }) => ({ name, json, shape: type.shape }))),
     fieldNames: new Set([...all.map(({ name }) => name), ...names]),
   });
 }

@@ -91,6 +91,7 @@ export const nothing = keyType<null>({
   write: checkNull,
   schema: () => ({ type: "null" }),
   shape: [Kind.null],
+  hasNull: true,
   key: { encode: (value) => checked(checkNull(value)) ?? "", decode: () => null },
 });
 

@@ -1,8 +1,9 @@
 // A description of values. It is their TypeScript type, checks them, converts them from and to JSON, and
 // becomes a part of the module's schema.
 
-import { type Bytes, host } from "../runtime.ts";
+import { type Bytes, host, isInModule } from "../runtime.ts";
 import type { Definitions, JsonSchema } from "./definitions.ts";
+import { fit, inexact } from "./fit.ts";
 import { BAD, type Bad, wrongType } from "./mismatch.ts";
 import { Kind, OTHER, type Shape } from "./shape.ts";
 
@@ -57,12 +58,14 @@ interface Parts<T> {
   readonly key?: KeyCodec<T> | undefined;
   readonly fieldNames?: ReadonlySet<string> | undefined;
   readonly aliases?: readonly string[];
+  readonly hasNull?: boolean;
+  readonly hasUndefined?: boolean;
 }
 
 export class Type<T, P extends Presence = "required"> implements Parts<T> {
   /** Checks and converts parsed JSON. An absent field is `undefined`. */
   readonly read: Parts<T>["read"];
-  /** Checks a value, and returns what `host.toJson` takes, or `BAD`. */
+  /** Checks a value, and returns what `host.toJson` takes, or `BAD`. `undefined` leaves the field out. */
   readonly write: Parts<T>["write"];
   readonly schema: Parts<T>["schema"];
   readonly shape: Shape;
@@ -71,6 +74,9 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
   readonly fieldNames: Parts<T>["fieldNames"];
   /** The earlier names of the field that has this type. */
   readonly aliases: readonly string[];
+  /** Whether `null` and `undefined` are values of the type. If both are, `undefined` is a field that JSON lacks. */
+  readonly hasNull: boolean;
+  readonly hasUndefined: boolean;
   readonly presence: P;
 
   constructor(parts: Parts<T>, presence = "required" as P) {
@@ -81,6 +87,8 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
     this.key = parts.key;
     this.fieldNames = parts.fieldNames;
     this.aliases = parts.aliases ?? [];
+    this.hasNull = parts.hasNull ?? false;
+    this.hasUndefined = parts.hasUndefined ?? false;
     this.presence = presence;
   }
 
@@ -99,12 +107,12 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
     return new Type({ ...this, aliases: [...this.aliases, oldName] }, this.presence) as this;
   }
 
-  /** Also allows `undefined`, or no such field. In JSON, this is `null`. */
+  /** Also allows `undefined`, or no such field. In JSON, this is `null`, unless the type has `null` itself. */
   optional(): Type<T | undefined, "optional"> {
     return new Type(orNothing(this, undefined), "optional");
   }
 
-  /** Also allows `null`. A field that JSON leaves out is `null` too. */
+  /** Also allows `null`. A field that JSON leaves out is `null` too, unless it is optional. */
   nullable(): Type<T | null, "default"> {
     return new Type(orNothing(this, null), "default");
   }
@@ -115,11 +123,14 @@ export class Type<T, P extends Presence = "required"> implements Parts<T> {
     const { read, write } = this;
     const json = write(value);
     if (json === BAD) throw wrongType("the default");
+    // A handler may change the value that it gets, so each one gets its own.
+    const fresh = () => read(reparsed(json));
     const parts: Parts<T> = {
-      read: (given) => (given === undefined ? copy(value) : read(given)),
-      write: (given) => (given === undefined ? json : write(given)),
+      read: (given) => (given === undefined ? inexact(fresh()) : read(given)),
+      write: (given) => (given === undefined ? inexact(json) : write(given)),
       schema: (definitions) => ({ ...this.schema(definitions), default: json }),
-      shape: [Kind.default, this.shape, value],
+      shape: [Kind.default, this.shape, fresh()],
+      hasNull: this.hasNull,
       aliases: this.aliases,
     };
     return new Type(parts, "default");
@@ -143,12 +154,36 @@ export function encodeJson(type: AnyType, value: unknown, what: string): Bytes {
   return host.toJson(json);
 }
 
-function orNothing<T, N>({ read, write, schema, shape, aliases }: AnyType<T>, nothing: N): Parts<T | N> {
+/** Returns the result of `write` as `read` gets it later. In Node.js, `write` returns it so. */
+export function reparsed(json: unknown): unknown {
+  const isKept = !isInModule || json === undefined || typeof json === "string";
+  return isKept ? json : host.fromJson(host.toJson(json));
+}
+
+function orNothing<T, N extends null | undefined>(inner: AnyType<T>, nothing: N): Parts<T | N> {
+  const { read, write, schema, shape, aliases } = inner;
+  const hasNull = inner.hasNull || nothing === null;
+  const hasUndefined = inner.hasUndefined || nothing === undefined;
+  const conversions: Pick<Parts<T | N>, "read" | "write" | "shape"> = hasNull && hasUndefined
+    ? {
+        shape: [Kind.default, [Kind.maybe, shape, null], undefined],
+        read: (json) => (json === undefined || json === null ? (json as N) : read(json)),
+        write: (value) => (value === undefined || value === null ? value : write(value)),
+      }
+    : {
+        shape: [Kind.maybe, shape, nothing],
+        read(json) {
+          if (json === undefined && nothing === null) fit.distance++;
+          return json === undefined || json === null ? nothing : read(json);
+        },
+        write: (value) =>
+          value === nothing ? null : value === undefined || value === null ? inexact(null) : write(value),
+      };
   return {
+    ...conversions,
     aliases,
-    shape: [Kind.maybe, shape, nothing],
-    read: (json) => (json === undefined || json === null ? nothing : read(json)),
-    write: (value) => (value === undefined || value === null ? null : write(value)),
+    hasNull,
+    hasUndefined,
     schema(definitions) {
       const { description, ...inner } = schema(definitions);
       const isPlain = typeof inner.type === "string" && !("const" in inner || "enum" in inner);
@@ -157,13 +192,4 @@ function orNothing<T, N>({ read, write, schema, shape, aliases }: AnyType<T>, no
         : { anyOf: [inner, { type: "null" }], description };
     },
   };
-}
-
-/** A handler may change the value that it gets, and the next one must not see that. */
-function copy<T>(value: T): T {
-  if (typeof value !== "object" || value === null) return value;
-  if (value instanceof Uint8Array) return value.slice() as T;
-  if (Array.isArray(value)) return value.map(copy) as T;
-  const fields = Object.fromEntries(Object.entries(value).map(([name, field]) => [name, copy(field)]));
-  return Object.setPrototypeOf(fields, Object.getPrototypeOf(value));
 }

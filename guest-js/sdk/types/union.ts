@@ -1,29 +1,90 @@
-// A value of one of several types.
+// A value of one of several types. It belongs to the variant that keeps the most of it.
 
+import { DROPPED, fit } from "./fit.ts";
 import { BAD, type Bad, lastMismatch, type Mismatch, mismatch, restore } from "./mismatch.ts";
-import { isObject } from "./object.ts";
-import { unionShape } from "./shape.ts";
-import { type AnyType, type Infer, Type } from "./type.ts";
+import { hasFields } from "./object.ts";
+import { OTHER, unionShape } from "./shape.ts";
+import { type AnyType, type Infer, reparsed, Type } from "./type.ts";
+
+interface Choice {
+  variant: AnyType;
+  converted: unknown;
+  distance: number;
+}
 
 export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> {
-  const converter = (direction: "read" | "write") => (value: unknown) => {
+  const shape = unionShape(variants.map((variant) => variant.shape));
+  const mayOverlap = shape === OTHER;
+
+  const choose = (direction: "read" | "write", value: unknown): Choice | undefined => {
+    const { isComparing, distance } = fit;
     const mismatches = [];
-    for (const variant of isObject(value) ? inOrderOfFit(variants, value) : variants) {
-      const converted = variant[direction](value);
-      if (converted !== BAD) return converted as Infer<D[number]>;
-      mismatches.push(lastMismatch());
+    let best: Choice | undefined;
+    fit.isComparing = true;
+    try {
+      for (const variant of hasFields(value) ? inOrderOfFit(variants, value) : variants) {
+        fit.distance = 0;
+        const converted = variant[direction](value);
+        if (converted === BAD) mismatches.push(lastMismatch());
+        else if (!best || fit.distance < best.distance) best = { variant, converted, distance: fit.distance };
+        if (best?.distance === 0) break;
+      }
+    } finally {
+      fit.isComparing = isComparing;
+      fit.distance = distance + (best?.distance ?? 0);
     }
-    return explain(mismatches, value);
+    if (!best) return void explain(mismatches, value);
+    if (best.distance < DROPPED || !fit.isStoring || direction === "read") return best;
+    // The dropped field may belong to the variant that was meant.
+    const meant = mayOverlap && mismatches.find(({ path, isTag }) => path !== "" && !isTag);
+    if (meant) return void restore(meant);
+    return mismatches.length + 1 === variants.length
+      ? best
+      : void mismatch("the fields of one variant", value);
   };
+
+  const read = (json: unknown) => {
+    const choice = choose("read", json);
+    return choice ? (choice.converted as Infer<D[number]>) : BAD;
+  };
+
+  /** JSON does not name the variant, so another one may read it, as `t.string()` reads that of `t.bytes()`. */
+  const readsBack = ({ variant, converted }: Choice) => {
+    const json = reparsed(converted);
+    const distance = fit.distance;
+    const isAlone = variants.every((other) => other === variant || other.read(json) === BAD);
+    const result = isAlone || isSame(read(json), variant.read(json));
+    fit.distance = distance;
+    return result;
+  };
+
   return new Type({
-    read: converter("read"),
-    write: converter("write"),
+    read,
+    write(value) {
+      const choice = choose("write", value);
+      if (!choice) return BAD;
+      if (!mayOverlap || readsBack(choice)) return choice.converted;
+      return mismatch(
+        "a value that no other variant of the union reads differently (give each a tag)",
+        value,
+      );
+    },
     schema: (definitions) => ({ anyOf: variants.map((variant) => variant.schema(definitions)) }),
-    shape: unionShape(variants.map((variant) => variant.shape)),
+    shape,
+    hasNull: variants.some((variant) => variant.hasNull),
+    hasUndefined: variants.some((variant) => variant.hasUndefined),
   });
 }
 
-/** An object type drops the fields that it does not know. So the variants that know all fields come first. */
+/** Compares two values that were read from the same JSON. */
+function isSame(one: unknown, other: unknown): boolean {
+  if (typeof one !== "object" || typeof other !== "object" || !one || !other) return one === other;
+  if (one instanceof Uint8Array) return other instanceof Uint8Array;
+  const names = Object.keys({ ...one, ...other });
+  return names.every((name) => isSame(Reflect.get(one, name), Reflect.get(other, name)));
+}
+
+/** The objects that know all fields come first. They are the likely ones, and win against a record. */
 function inOrderOfFit(variants: AnyType[], value: object): AnyType[] {
   const names = Object.keys(value);
   const fitting = [];

@@ -1,0 +1,41 @@
+/* Nothing runs after a call has returned. So a promise that is rejected or pending by then stands for work that
+ * has failed, or will never be done, and the call must fail too.
+ */
+
+/* The promises that were made or rejected since the last check, as JSValues. */
+static DynBuf promises;
+
+static void watch_promise(JSValueConst promise) {
+    JSValue kept = js_dup(promise);
+    if (dbuf_put(&promises, &kept, sizeof(kept))) fail("out of memory");
+}
+
+static void on_promise(JSContext *ctx, JSPromiseHookType event, JSValueConst promise, JSValueConst parent, void *opaque) {
+    if (event == JS_PROMISE_HOOK_INIT) watch_promise(promise);
+}
+
+/* A call can also reject a promise that top-level code has made. */
+static void on_rejection(JSContext *ctx, JSValueConst promise, JSValueConst reason, bool is_handled, void *opaque) {
+    if (!is_handled) watch_promise(promise);
+}
+
+static void watch_promises(JSRuntime *runtime) {
+    dbuf_init(&promises);
+    JS_SetPromiseHook(runtime, on_promise, NULL);
+    JS_SetHostPromiseRejectionTracker(runtime, on_rejection, NULL);
+}
+
+/* Ends the call, or the build, after a rejection that nothing handles. Returns true if work is left. */
+static bool check_promises(JSContext *ctx) {
+    bool is_pending = JS_IsJobPending(ctx->rt);
+    for (size_t at = 0; at < promises.size; at += sizeof(JSValue)) {
+        JSValue promise = *(JSValue *)(promises.buf + at);
+        JSPromiseData *state = JS_GetOpaque(promise, JS_CLASS_PROMISE);
+        if (state->promise_state == JS_PROMISE_REJECTED && !state->is_handled)
+            fail_with_error("an `async` function or a promise has failed (remove `async`): ", state->promise_result);
+        is_pending |= state->promise_state == JS_PROMISE_PENDING;
+        JS_FreeValue(ctx, promise);
+    }
+    promises.size = 0;
+    return is_pending;
+}
