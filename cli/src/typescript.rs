@@ -5,22 +5,39 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
+use quorate_core::module::ModuleLimits;
 use serde::Deserialize;
 use tempfile::TempDir;
 
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::module_crate::CrateArgs;
+use crate::module_file::admission::rejected;
 use crate::module_file::{read_module, schema};
 
 pub(crate) const NODE: &str = "node";
 pub(crate) const NODE_VERSION_MIN: u32 = 20;
 
+macro_rules! runtime_files {
+    ($($name:literal),*) => {
+        &[$(($name, include_bytes!(concat!("../../guest-js/runtime/", $name)))),*]
+    };
+}
+
 /// The files that Node.js needs. The first one is the program.
-const SCRIPT_FILES: [(&str, &[u8]); 3] = [
-    ("build.mjs", include_bytes!("../../guest-js/runtime/build.mjs")),
-    ("snapshot.mjs", include_bytes!("../../guest-js/runtime/snapshot.mjs")),
-    ("runtime.wasm", include_bytes!("../../guest-js/runtime/runtime.wasm")),
+const SCRIPT_FILES: &[(&str, &[u8])] = runtime_files![
+    "build.mjs",
+    "bundle.mjs",
+    "globals.mjs",
+    "module.mjs",
+    "prelude.mjs",
+    "project.mjs",
+    "snapshot.mjs",
+    "tests.mjs",
+    "vendor/clone.js",
+    "vendor/text.js",
+    "vendor/url.js",
+    "runtime.wasm"
 ];
 
 /// Returns true for a project in TypeScript. A crate may have a `package.json` for its clients.
@@ -64,6 +81,24 @@ pub(crate) struct BuiltModule {
     /// Temporary file with the module, without its schema.
     file: PathBuf,
     schema: String,
+    /// A sentence that names the packages and files with the most code.
+    largest: String,
+}
+
+impl BuiltModule {
+    fn read_code(&mut self) -> Result<()> {
+        let code = read_module(&self.file)?;
+        self.code = schema::append(&self.target, &code, self.schema.as_bytes())?;
+        let (bytes, bytes_max) = (self.code.len() as u64, ModuleLimits::default().module_bytes_max);
+        if bytes <= bytes_max {
+            return Ok(());
+        }
+        let (file, largest) = (self.target.display(), &self.largest);
+        let text = format!("{file} has {bytes} bytes, at most {bytes_max} are allowed; {largest}");
+        Err(rejected("module-too-large", text).hint(
+            "import only the parts that you use; data that top-level code creates counts too",
+        ))
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -84,6 +119,7 @@ impl BuildScript {
         let failed = |error| CliError::host(format!("cannot write temporary files: {error}"));
         let directory = tempfile::Builder::new().prefix("quorate-build-").tempdir();
         let directory = directory.map_err(failed)?;
+        fs::create_dir(directory.path().join("vendor")).map_err(failed)?;
         for (name, bytes) in SCRIPT_FILES {
             fs::write(directory.path().join(name), bytes).map_err(failed)?;
         }
@@ -113,8 +149,7 @@ impl BuildScript {
         match serde_json::from_slice(&json) {
             Ok(ScriptResult::Built(mut project)) => {
                 for module in project.main.iter_mut().chain(&mut project.others) {
-                    let code = read_module(&module.file)?;
-                    module.code = schema::append(&module.target, &code, module.schema.as_bytes())?;
+                    module.read_code()?;
                 }
                 Ok(project)
             }
@@ -150,7 +185,8 @@ mod tests {
     /// Admission allows 65,536 locals times blocks in a function, and the interpreter is one function.
     #[test]
     fn runtime_keeps_its_distance_from_the_limits_of_admission() {
-        let runtime = quorate_engine::inspect(SCRIPT_FILES[2].1).expect("it is valid");
+        let runtime = include_bytes!("../../guest-js/runtime/runtime.wasm");
+        let runtime = quorate_engine::inspect(runtime).expect("it is valid");
         assert!(runtime.function_joins < 60_000, "{}", runtime.function_joins);
         // snapshot.mjs saves the memory behind this stack.
         assert_eq!(runtime.shadow_stack_bytes, Some(256 << 10));

@@ -1,6 +1,8 @@
 // Makes a module from a bundle: the runtime runs the top-level code, and its memory becomes the initial
 // memory of the module.
 
+import { originOf } from "./project.mjs";
+
 const PAGE_BYTES = 1 << 16;
 /** The stack comes first in the memory. It is empty between calls. */
 const STACK_BYTES = 256 << 10;
@@ -11,6 +13,8 @@ const FREE_BYTES = 128 << 10;
 const MEMORY_BYTES_MAX = 64 << 20;
 const REQUIRED_EXPORTS = ["memory", "quorate_abi_v1", "quorate_alloc"];
 const SECTION = { custom: 0, memory: 5, export: 7, data: 11 };
+/** In the order of src/exceptions.c. */
+const ORIGINS = ["author", "library", "package"];
 const BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
 /** Top-level code has thrown an exception, or has done something that only handlers can do. */
@@ -22,10 +26,11 @@ export class TopLevelError extends Error {}
  * @param {Buffer<ArrayBuffer>} runtime
  * @param {Uint8Array} bundle
  * @param {SourceMap} sourceMap
+ * @param {boolean} withText Whether functions keep their text, for `toString`.
  * @returns {{ code: Buffer, schema: string }} The code has a manifest, but no schema yet.
  */
-export function snapshot(runtime, bundle, sourceMap) {
-  const { memory, heapEnd, description } = load(runtime, bundle, sourceMap);
+export function snapshot(runtime, bundle, sourceMap, withText = true) {
+  const { memory, heapEnd, description } = load(runtime, bundle, sourceMap, withText);
   const memoryBytes = Math.ceil((heapEnd + FREE_BYTES) / MEMORY_STEP_BYTES) * MEMORY_STEP_BYTES;
   const pages = Math.min(memoryBytes, MEMORY_BYTES_MAX) / PAGE_BYTES;
   const data = memory.subarray(STACK_BYTES, memory.findLastIndex((byte) => byte !== 0) + 1);
@@ -57,8 +62,26 @@ export function snapshot(runtime, bundle, sourceMap) {
  * @param {Buffer<ArrayBuffer>} runtime
  * @param {Uint8Array} bundle
  * @param {SourceMap} sourceMap
+ * @param {boolean} withText
  */
-function load(runtime, bundle, sourceMap) {
+function load(runtime, bundle, sourceMap, withText) {
+  const module = new WebAssembly.Module(runtime);
+  const { table, count, names } = positions(sourceMap);
+  const [compiler, loader] = [instantiate(module), instantiate(module)];
+  for (const it of [compiler, loader]) {
+    const text = withText || it === compiler ? it.copy(bundle) : 0;
+    it.call("build_set_source", text, it.copy(table), count, it.copy(names));
+  }
+  const bytecode = compiler.read(compiler.call("build_compile", bundle.length));
+  const json = loader.read(loader.call("build_load", loader.copy(bytecode), bytecode.length));
+  /** @type {{ manifest: string, schema: string, exports: string[], quickjs: string }} */
+  const description = JSON.parse(json.toString());
+  const heapEnd = Number(loader.call("build_heap_end"));
+  return { memory: new Uint8Array(loader.memory.buffer), heapEnd, description };
+}
+
+/** @param {WebAssembly.Module} module */
+function instantiate(module) {
   /** @type {(pointer: number, length: number) => string} */
   const text = (pointer, length) => Buffer.from(memory.buffer, pointer, length).toString();
   /** @type {Record<string, (...values: number[]) => void>} */
@@ -69,7 +92,6 @@ function load(runtime, bundle, sourceMap) {
       throw new TopLevelError(place + text(message, messageLength));
     },
   };
-  const module = new WebAssembly.Module(runtime);
   for (const { name } of WebAssembly.Module.imports(module)) {
     imports[name] ??= () => {
       throw new TopLevelError(`top-level code cannot call ${name}`);
@@ -86,13 +108,10 @@ function load(runtime, bundle, sourceMap) {
     new Uint8Array(memory.buffer).set(bytes, pointer);
     return pointer;
   };
-
-  const { table, count, names } = positions(sourceMap);
-  const pair = BigInt(call("build_load", copy(bundle), bundle.length, copy(table), count, copy(names)));
-  /** @type {{ manifest: string, schema: string, exports: string[], quickjs: string }} */
-  const description = JSON.parse(text(Number(pair >> 32n), Number(pair & 0xffffffffn)));
-  const heapEnd = Number(call("build_heap_end"));
-  return { memory: new Uint8Array(memory.buffer), heapEnd, description };
+  /** Returns the bytes at a pointer and a length. @param {number | bigint} pair */
+  const read = (pair) =>
+    Buffer.from(memory.buffer, Number(BigInt(pair) >> 32n), Number(BigInt(pair) & 0xffffffffn));
+  return { memory, call, copy, read };
 }
 
 /**
@@ -105,9 +124,17 @@ function positions({ sources, mappings }) {
   const files = sources.map((path) => {
     const offset = names.length;
     names = Buffer.concat([names, Buffer.from(`${path}\0`)]);
-    return [offset, Number(/^sdk\/|^<|(^|\/)node_modules\//.test(path))];
+    return [offset, ORIGINS.indexOf(originOf(path))];
   });
+  /** @type {number[][]} */
   const rows = [];
+  /** Adds a row, unless it continues the last one. @param {number[]} row */
+  const add = (row) => {
+    const [line, , sourceLine, name] = row;
+    const last = rows.at(-1);
+    const expected = last?.[2] ? last[2] + line - last[0] : 0;
+    if (sourceLine !== expected || (sourceLine && name !== last?.[3])) rows.push(row);
+  };
   let file = 0;
   let sourceLine = 1;
   for (const [line, segments] of mappings.split(";").entries()) {
@@ -119,11 +146,10 @@ function positions({ sources, mappings }) {
       if (fileStep === undefined) continue;
       file += fileStep;
       sourceLine += lines;
-      if (isFirst || fileStep !== 0 || lines !== 0) {
-        rows.push([line + 1, isFirst ? 0 : column, sourceLine, ...files[file]]);
-      }
+      add([line + 1, isFirst ? 0 : column, sourceLine, ...files[file]]);
       isFirst = false;
     }
+    if (isFirst) add([line + 1, 0, 0, 0, 0]);
   }
   return { table: new Uint8Array(Uint32Array.from(rows.flat()).buffer), count: rows.length, names };
 }

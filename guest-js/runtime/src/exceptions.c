@@ -7,13 +7,18 @@
 #define MESSAGE_BYTES_MAX 2048
 #define FRAMES_MAX 8
 
-/* The start of a part of the bundle that comes from one line of the source. build.mjs writes these. */
+/* Who has written a file. The library includes the globals that the build supplies. */
+enum { BY_AUTHOR, BY_LIBRARY, BY_PACKAGE };
+
+/* The start of a part of the bundle whose lines are consecutive lines of the source. snapshot.mjs writes these.
+ * A part without a source has `source_line` 0.
+ */
 typedef struct {
     uint32_t line, column;
     uint32_t source_line;
     /* Offset of the file's name in `names`. */
     uint32_t name;
-    uint32_t is_library;
+    uint32_t origin;
 } Position;
 
 typedef struct {
@@ -52,12 +57,7 @@ static uint32_t take_decimal(const char **at) {
     return number;
 }
 
-/* Reads `quorate:bundle:LINE:COLUMN`. Returns NULL if that part of the bundle has no source. */
-static const Position *take_position(const char **at) {
-    *at += sizeof(BUNDLE);
-    uint32_t line = take_decimal(at);
-    if (**at == ':') ++*at;
-    uint32_t column = take_decimal(at);
+static Position find_position(uint32_t line, uint32_t column) {
     size_t low = 0, high = source_map.count;
     while (low < high) {
         size_t middle = (low + high) / 2;
@@ -65,7 +65,17 @@ static const Position *take_position(const char **at) {
         if (it->line < line || (it->line == line && it->column <= column)) low = middle + 1;
         else high = middle;
     }
-    return low && source_map.table[low - 1].line == line ? &source_map.table[low - 1] : NULL;
+    Position position = low ? source_map.table[low - 1] : (Position){0};
+    if (position.source_line) position.source_line += line - position.line;
+    return position;
+}
+
+/* Reads `quorate:bundle:LINE:COLUMN`. */
+static Position take_position(const char **at) {
+    *at += sizeof(BUNDLE);
+    uint32_t line = take_decimal(at);
+    if (**at == ':') ++*at;
+    return find_position(line, take_decimal(at));
 }
 
 /* Adds a text that may contain a stack trace. */
@@ -74,26 +84,28 @@ static void add_translated_to_report(const char *text, size_t length) {
     for (const char *found; (found = strstr(text, BUNDLE ":"));) {
         add_to_report(text, found - text);
         text = found;
-        const Position *position = take_position(&text);
-        if (position) add_position_to_report(position);
+        Position position = take_position(&text);
+        if (position.source_line) add_position_to_report(&position);
         else add_to_report(found, text - found);
     }
     add_to_report(text, end - text);
 }
 
 /* Adds the frames of a stack trace, which has lines such as `    at NAME (POSITION)`. Returns the innermost
- * one.
+ * one. Without libraries, these are the author's frames, and the frame of a package that has failed.
  */
-static const Position *add_frames_to_report(const char *stack, bool with_libraries) {
-    const Position *innermost = NULL;
+static Position add_frames_to_report(const char *stack, bool with_libraries) {
+    Position innermost = {0};
     int frames = 0;
     for (const char *at = stack; frames < FRAMES_MAX && (at = strstr(at, BUNDLE ":"));) {
-        const Position *position = take_position(&at);
-        if (!position || (position->is_library && !with_libraries)) continue;
+        Position position = take_position(&at);
+        if (!position.source_line) continue;
+        bool is_shown = position.origin == BY_AUTHOR || (position.origin == BY_PACKAGE && !frames);
+        if (!is_shown && !with_libraries) continue;
         /* The host shows the innermost one. */
         if (frames++) {
             add_string_to_report(frames == 2 ? "; called from " : ", ");
-            add_position_to_report(position);
+            add_position_to_report(&position);
         } else {
             innermost = position;
         }
@@ -107,10 +119,10 @@ static _Noreturn void fail(const char *message) { abort_call(message, strlen(mes
 static _Noreturn void fail_at(JSValueConst error) {
     JSValue stack = JS_IsObject(error) ? JS_GetProperty(context, error, JS_ATOM_stack) : JS_UNDEFINED;
     const char *trace = JS_IsString(stack) ? JS_ToCString(context, stack) : NULL;
-    const Position *position = trace ? add_frames_to_report(trace, false) : NULL;
-    if (trace && !position) position = add_frames_to_report(trace, true);
-    const char *file = position ? source_map.names + position->name : "";
-    abort_call(report.bytes, report.length, file, strlen(file), position ? position->source_line : 0);
+    Position position = trace ? add_frames_to_report(trace, false) : (Position){0};
+    if (trace && !position.source_line) position = add_frames_to_report(trace, true);
+    const char *file = position.source_line ? source_map.names + position.name : "";
+    abort_call(report.bytes, report.length, file, strlen(file), position.source_line);
 }
 
 /* Ends the call. Unlike an exception, this cannot be caught. */

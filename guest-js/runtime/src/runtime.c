@@ -57,6 +57,7 @@ static struct {
 #include "json.c"
 #include "exceptions.c"
 #include "promises.c"
+#include "bundle.c"
 #include "system.c"
 #include "host.c"
 
@@ -169,6 +170,7 @@ static void create_context(void) {
         JS_SetPropertyStr(ctx, host, it->name, JS_NewCFunction(ctx, it->function, it->name, it->arguments));
     }
     JS_SetPropertyStr(ctx, host, "register", JS_NewCFunction(ctx, host_register, "register", 1));
+    JS_SetPropertyStr(ctx, host, "lack", JS_NewCFunction(ctx, lack, "lack", 1));
     JS_SetPropertyStr(ctx, ctx->global_obj, "quorateHost", host);
 }
 
@@ -186,10 +188,22 @@ static void prepare_arenas(JSRuntime *runtime) {
 
 EXPORT(build_allocate) void *build_allocate(size_t length) { return calloc(length, 1); }
 
-/* Runs the top-level code. `source` ends with a zero byte. Returns the description of the module as JSON. */
-EXPORT(build_load)
-uint64_t build_load(char *source, size_t length, const Position *table, size_t count, const char *names) {
+/* `source` ends with a zero byte. */
+EXPORT(build_set_source)
+void build_set_source(const char *source, const Position *table, size_t count, const char *names) {
+    bundle_source = source;
     source_map = (SourceMap){table, count, names};
+}
+
+/* Returns the bytecode of the source, which has `length` bytes. The instance is of no use afterwards. */
+EXPORT(build_compile) uint64_t build_compile(size_t length) {
+    create_context();
+    const uint8_t *bytecode = compile_bundle(context, &length);
+    return pair(bytecode, length);
+}
+
+/* Runs the top-level code. Returns the description of the module as JSON. */
+EXPORT(build_load) uint64_t build_load(uint8_t *bytecode, size_t length) {
     DynBuf *buffers[] = {&input, &encoded, &fetched};
     for (size_t i = 0; i < countof(buffers); i++) {
         dbuf_init(buffers[i]);
@@ -198,13 +212,11 @@ uint64_t build_load(char *source, size_t length, const Position *table, size_t c
     create_context();
     JSContext *ctx = context;
     JS_SetInterruptHandler(ctx->rt, limit_top_level, NULL);
-    JS_FreeValue(ctx, checked(JS_Eval(ctx, source, length, BUNDLE, JS_EVAL_FLAG_STRICT)));
+    JS_FreeValue(ctx, checked(run_bundle(ctx, bytecode, length)));
     for (int done; (done = JS_ExecutePendingJob(ctx->rt, &(JSContext *){NULL}));)
         if (done < 0) fail_with_exception();
     check_promises(ctx);
     JS_SetInterruptHandler(ctx->rt, NULL, NULL);
-    memset(source, 0, length);
-    free(source);
     JS_DeleteProperty(ctx, ctx->global_obj, JS_NewAtom(ctx, "quorateHost"), 0);
     if (!JS_IsObject(registration)) fail("the code has registered no module");
 

@@ -8,13 +8,47 @@ static void require_header(const char *message) {
 
 #define ONLY_IN_HANDLERS(subject) subject " only in a command, query or other handler, and not in top-level code"
 
+/* Returns true while the top-level code of a package runs, which gets a fixed time and seed. A function that the
+ * author's top-level code calls gets neither: its result would look fresh, and be the same forever.
+ */
+static bool is_package_loading(void) {
+    if (call.rest) return false;
+    bool is_in_package = false;
+    for (JSStackFrame *frame = context->rt->current_stack_frame; frame; frame = frame->prev_frame) {
+        JSFunctionBytecode *function = JS_GetFunctionBytecode(frame->cur_func);
+        if (!function || !frame->cur_pc) continue;
+        char name[ATOM_GET_STR_BUF_SIZE];
+        if (strcmp(JS_AtomGetStr(context, name, sizeof(name), function->filename), BUNDLE)) continue;
+        int column, line = find_line_num(context, function, frame->cur_pc - function->byte_code_buf - 1, &column);
+        Position position = find_position(line, column);
+        if (position.source_line && position.origin == BY_AUTHOR) return false;
+        is_in_package |= position.source_line > 0;
+        /* esbuild loads some files with these two functions, from the line that imports them. */
+        const char *called = JS_AtomGetStr(context, name, sizeof(name), function->func_name);
+        if (!position.source_line && (strstr(called, "__require") || strstr(called, "__init"))) break;
+    }
+    return is_in_package;
+}
+
+/* Reports something that Node.js has and a module lacks. Code that caught an exception would go on to a wrong
+ * answer, so this ends the call. Only a package that loads can catch it, to test what there is.
+ */
+static JSValue lack(JSContext *ctx, JSValueConst self, int count, JSValueConst *arguments) {
+    const char *message = JS_ToCString(ctx, arguments[0]);
+    if (!message) return JS_EXCEPTION;
+    if (!is_package_loading()) fail_here(message);
+    JS_ThrowReferenceError(ctx, "%s", message);
+    JS_FreeCString(ctx, message);
+    return JS_EXCEPTION;
+}
+
 static uint64_t now_us(void) {
     require_header(ONLY_IN_HANDLERS("the time exists"));
     return call.header->time_us;
 }
 
 int gettimeofday(struct timeval *restrict now, void *restrict zone) {
-    uint64_t time_us = now_us();
+    uint64_t time_us = is_package_loading() ? 0 : now_us();
     *now = (struct timeval){time_us / 1000000, time_us % 1000000};
     return 0;
 }
@@ -24,7 +58,7 @@ struct tm *localtime_r(const time_t *restrict time, struct tm *restrict parts) {
     return memset(parts, 0, sizeof(*parts));
 }
 
-/* Only seeds the hash tables of QuickJS, during the build. Fixed numbers make builds repeatable. */
+/* Seeds the hash tables of QuickJS and the packages that load, during the build. Fixed numbers make builds repeatable. */
 int getentropy(void *bytes, size_t length) {
     static uint64_t state = 0x9e3779b97f4a7c15;
     for (size_t i = 0; i < length; i++) ((uint8_t *)bytes)[i] = xorshift64star(&state) >> 56;
@@ -39,7 +73,8 @@ static void seed_random(void) {
 }
 
 static uint64_t next_random(void) {
-    require_header(ONLY_IN_HANDLERS("random numbers exist"));
+    if (!is_package_loading()) require_header(ONLY_IN_HANDLERS("random numbers exist"));
+    else if (!(call.random[0] | call.random[1])) getentropy(call.random, sizeof(call.random));
     uint64_t low = call.random[0], high = call.random[1];
     uint64_t result = __builtin_rotateleft64(low + high, 17) + low;
     high ^= low;
@@ -56,7 +91,7 @@ size_t malloc_usable_size(void *allocation);
 
 static size_t allocated_bytes(const void *allocation) { return malloc_usable_size((void *)allocation); }
 
-/* Unlike the C library's, this uses the pages that build.mjs adds. Growing costs a system call. */
+/* Unlike the C library's, this uses the pages that snapshot.mjs adds. Growing costs a system call. */
 void *sbrk(intptr_t increment) {
     extern uint8_t __heap_end;
     static uint8_t *end = &__heap_end;

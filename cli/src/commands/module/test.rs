@@ -14,7 +14,8 @@ use crate::module_file::write_atomically;
 use crate::typescript::{self, BuildScript, NODE, node_error};
 
 pub(crate) const HELP: &str = "\
-`npm test` runs this command. It builds the module, and runs tests/*.test.ts with `node --test`.
+`npm test` runs this command. It builds the module, and runs the tests with `node --test`: each file
+of the project with a name such as NAME.test.ts, NAME.spec.ts or NAME.test.js.
 For tests of upgrades, each file in tests/modules becomes a module in target/tests.
 For a module in Rust, use `cargo test`.
 

@@ -46,7 +46,7 @@ fn failed_build_names_its_cause() {
         assert_eq!(code, Some(1));
         assert!(!project.path("target/counter.wasm").exists());
     }
-    fs::write(project.path("package.json"), r#"{"name":"@mine/counter"}"#).unwrap();
+    fs::write(project.path("package.json"), r#"{"name":"@mine/Counter"}"#).unwrap();
     let (code, text) = run(&mut project.quorate(&["module", "build"]));
     assert!(code == Some(2) && text.contains(r#"package.json: "name""#), "{text}");
 }
