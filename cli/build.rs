@@ -235,7 +235,8 @@ impl Embedder<'_> {
             .replace("@module@", template.module)
             .replace("@command@", command)
             .replace("@typed-query@", query);
-        let manifest = self.read("cli/templates/client/Cargo.toml");
+        // Under its usual name, `cargo install --git` would read it, and report its placeholders.
+        let manifest = self.read("cli/templates/client/Cargo.toml.in");
         [("client/Cargo.toml", manifest), ("client/src/main.rs", program)]
     }
 
