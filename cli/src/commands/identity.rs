@@ -11,7 +11,6 @@ use crate::error::{CliError, Result};
 use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
 use crate::keys::node_config::{CLIENT_PORT, Host, RAFT_PORT, node_config, parse_host};
 use crate::options::GlobalArgs;
-use crate::terminal::confirm::confirm;
 use crate::terminal::output::print_result;
 
 #[derive(Debug, Subcommand)]
@@ -215,10 +214,16 @@ fn operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result {
 
 fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result {
     let (cluster, name) = (ClusterFolder::open(&args.folder)?, &args.name);
-    if cluster.administrators()? == [name.as_str()] {
-        confirm(&format!("{name} is the last operator who may change the cluster"), options)?;
-    }
+    let is_last = cluster.administrators()? == [name.as_str()];
     cluster.remove_client(name)?;
+    // A question would stop scripts, and the nodes change only when the file is copied to them.
+    if is_last {
+        let folder = args.folder.display();
+        eprintln!(
+            "warning: {name} was the last operator who may change the cluster\n  \
+             hint: add one before you copy the file: quorate identity operator {folder} NAME"
+        );
+    }
     print_result(&json!({}), |_| copy_clients(&args.folder), options)
 }
 

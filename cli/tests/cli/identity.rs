@@ -113,15 +113,21 @@ fn removed_client_is_in_no_list() {
 }
 
 #[test]
-fn last_administrator_is_removed_only_after_a_question() {
+fn last_administrator_is_removed_with_a_warning() {
     let folder = new_cluster();
+    let remove = |name| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command.args(["identity", "remove", "prod", name]).current_dir(&folder);
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
     quorate(folder.path(), "identity operator prod viewer --viewer").unwrap();
-    let error = quorate(folder.path(), "identity remove prod admin").unwrap_err();
-    assert!(error.contains("admin is the last operator who may change the cluster"), "{error}");
     quorate(folder.path(), "identity operator prod alice").unwrap();
-    quorate(folder.path(), "identity remove prod admin").unwrap();
-    assert!(quorate(folder.path(), "identity remove prod alice").is_err());
-    quorate(folder.path(), "identity remove prod alice --yes").unwrap();
+    assert_eq!(remove("admin"), "");
+    let warning = remove("alice");
+    assert!(warning.contains("alice was the last operator who may change"), "{warning}");
+    quorate(folder.path(), "identity operator prod bob").unwrap();
 }
 
 #[test]
