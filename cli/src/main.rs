@@ -9,6 +9,7 @@ mod compat;
 mod error;
 mod exit_code;
 mod keys;
+mod library;
 mod local_node;
 mod module_crate;
 mod module_file;

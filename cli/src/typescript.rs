@@ -150,6 +150,7 @@ impl BuildScript {
             Ok(ScriptResult::Built(mut project)) => {
                 for module in project.main.iter_mut().chain(&mut project.others) {
                     module.read_code()?;
+                    crate::library::warn_if_outdated(&module.code);
                 }
                 Ok(project)
             }

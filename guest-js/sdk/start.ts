@@ -7,6 +7,7 @@ import type { Module } from "./module.ts";
 import { phase, registry } from "./registry.ts";
 import { host } from "./runtime.ts";
 import { schemaOf } from "./schema.ts";
+import { VERSION } from "./version.ts";
 
 export function start(module: Module, { name, version }: { name: string; version: string }): void {
   if (!Array.isArray(module?.errors)) throw new TypeError("the default export must be defineModule({ ... })");
@@ -25,6 +26,7 @@ export function start(module: Module, { name, version }: { name: string; version
       "migrates-from": versions(module.migrateFrom),
       "migrates-down-to": versions(module.migrateDownTo),
       codec: "json",
+      sdk: VERSION,
     },
     schema: schemaOf(commands, queries),
     exports: exportsOf(module, commands, queries),

@@ -14,6 +14,7 @@ mod run;
 mod schema;
 pub(crate) mod show;
 mod test;
+mod update_sdk;
 
 use clap::Subcommand;
 
@@ -26,6 +27,7 @@ use self::run::ModuleRunArgs;
 use self::schema::ModuleSchemaArgs;
 use self::show::ModuleShowArgs;
 use self::test::ModuleTestArgs;
+use self::update_sdk::UpdateSdkArgs;
 use crate::client::online;
 use crate::error::Result;
 use crate::module_crate::CrateArgs;
@@ -51,6 +53,9 @@ pub(crate) enum ModuleCommand {
     /// Build a module in TypeScript, and run its tests
     #[command(after_help = test::HELP)]
     Test(ModuleTestArgs),
+    /// Replace the library in a project's directory sdk/ with that of this release
+    #[command(after_help = update_sdk::HELP)]
+    UpdateSdk(UpdateSdkArgs),
     /// Upload a module to a running cluster, and activate it
     #[command(after_help = deploy::HELP)]
     Deploy(ModuleDeployArgs),
@@ -76,6 +81,7 @@ pub(crate) fn run(command: &ModuleCommand, options: &GlobalArgs) -> Result {
         ModuleCommand::Schema(args) => schema::run(args, options),
         ModuleCommand::Run(args) => run::run(args, options),
         ModuleCommand::Test(args) => test::run(args),
+        ModuleCommand::UpdateSdk(args) => update_sdk::run(args, options),
         ModuleCommand::Deploy(args) => online(deploy::run(args, options), options),
         ModuleCommand::List => online(list::run(options), options),
         ModuleCommand::Show(args) => online(show::run(args, options), options),

@@ -56,7 +56,7 @@ pub(crate) struct NewArgs {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Language {
+pub(super) enum Language {
     // Do not document the variants: clap would then show the long help of every command.
     #[value(alias = "rs")]
     Rust,
@@ -107,6 +107,15 @@ pub(crate) fn run(args: &NewArgs, options: &GlobalArgs) -> Result {
     let output = serde_json::json!({ "path": dir, "name": name, "template": args.template });
     let has_page = files.contains_key("web/package.json");
     print_result(&output, |_| next_steps(args, &name, has_page), options)
+}
+
+/// Returns the text of each file of a project's library, by its path in `sdk/`.
+pub(super) fn library_files(language: Language) -> BTreeMap<&'static str, &'static str> {
+    let in_sdk = |(path, text): &File| Some((path.strip_prefix("sdk/")?, *text));
+    match language {
+        Language::Rust => SDK.iter().copied().collect(),
+        Language::Ts => TYPESCRIPT.iter().filter_map(in_sdk).collect(),
+    }
 }
 
 fn all_templates() -> Vec<&'static str> {
@@ -210,7 +219,7 @@ fn write(dir: &Path, path: &str, text: &str) -> Result<()> {
     file.write_all(text.as_bytes()).map_err(|error| file_error("write", &path, &error))
 }
 
-fn file_error(action: &str, path: &Path, error: &std::io::Error) -> CliError {
+pub(super) fn file_error(action: &str, path: &Path, error: &std::io::Error) -> CliError {
     CliError::host(format!("cannot {action} {}: {error}", path.display()))
 }
 

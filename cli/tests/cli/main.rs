@@ -8,6 +8,8 @@ mod doctor;
 mod generate;
 mod http;
 mod identity;
+mod install;
+mod library;
 mod messages;
 mod modules;
 mod templates;

@@ -134,6 +134,7 @@ impl Project for RustProject {
         }
         let name = PathBuf::from(module.package.name.as_str());
         check_rules(&self.engine, &name, &code)?;
+        crate::library::warn_if_outdated(&code);
         if has_schema {
             let engine = Arc::clone(&self.engine);
             code = blocking(move || {

@@ -12,6 +12,7 @@ use std::process::Stdio;
 use cargo_metadata::Message;
 
 use crate::error::{CliError, Result, Slug};
+use crate::library;
 use crate::module_crate::{CrateArgs, ModuleCrate, NO_SCHEMA, Profile};
 use crate::module_file::admission::{AdmittedModule, admit, check_rules, engine, print_module};
 use crate::module_file::{read_module, relative, schema, write_atomically};
@@ -45,6 +46,7 @@ pub(crate) fn run(args: &CrateArgs, options: &GlobalArgs) -> Result {
     let engine = engine()?;
     // This takes milliseconds, and may spare the user the second build.
     check_rules(&engine, &compiled, &code)?;
+    library::warn_if_outdated(&code);
     if let Some(feature) = module.schema_feature() {
         match compile(&module, Some(&feature)) {
             Ok(described) => {
