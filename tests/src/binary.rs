@@ -59,20 +59,35 @@ pub fn released_binary(commit: &str) -> Result<Option<PathBuf>> {
     if binary.exists() {
         return Ok(Some(binary));
     }
+    let Some(sources) = released_sources(commit)? else { return Ok(None) };
+    let mut cargo = cargo_build(&sources);
+    cargo.args(["--locked", "--target-dir", "target"]);
+    fs::rename(run(cargo)?, &binary)?;
+    Ok(Some(binary))
+}
+
+/// Returns a directory with the files of a commit, or `None` if the history lacks the commit.
+///
+/// # Errors
+/// Returns an error if the files cannot be written.
+pub fn released_sources(commit: &str) -> Result<Option<PathBuf>> {
+    let directory = quorate_binary(Profile::current())?.with_file_name("releases");
+    let sources = directory.join(commit);
+    if sources.exists() {
+        return Ok(Some(sources));
+    }
     fs::create_dir_all(&directory)?;
-    let sources = TempDir::new_in(&directory)?;
-    let archive = sources.path().join("sources.tar");
+    let unfinished = TempDir::new_in(&directory)?;
+    let archive = unfinished.path().join("sources.tar");
     let mut git = Command::new("git");
     git.current_dir(workspace()?).args(["archive", commit, "--output"]).arg(&archive);
     if !git.status().is_ok_and(|status| status.success()) {
         return Ok(None);
     }
-    let unpacked = Command::new("tar").arg("-xf").arg(archive).current_dir(&sources).status()?;
+    let unpacked = Command::new("tar").arg("-xf").arg(archive).current_dir(&unfinished).status()?;
     ensure!(unpacked.success(), "tar cannot unpack commit {commit}: {unpacked}");
-    let mut cargo = cargo_build(sources.path());
-    cargo.args(["--locked", "--target-dir", "target"]);
-    fs::rename(run(cargo)?, &binary)?;
-    Ok(Some(binary))
+    fs::rename(unfinished.keep(), &sources)?;
+    Ok(Some(sources))
 }
 
 fn workspace() -> Result<&'static Path> {

@@ -18,6 +18,7 @@ mod http;
 pub mod kv;
 mod node;
 mod ports;
+pub mod release;
 mod servers;
 mod skip;
 mod sockets;
@@ -26,7 +27,7 @@ pub mod tally;
 pub mod till;
 mod wait;
 
-pub use binary::{Profile, quorate_binary, released_binary};
+pub use binary::{Profile, quorate_binary, released_binary, released_sources};
 pub use cluster::{Cluster, Settings};
 pub use example::run_example;
 pub use node::{NEEDS_OPERATOR, Usage};

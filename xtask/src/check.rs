@@ -1,12 +1,13 @@
-//! `cargo xtask check`: checks formatting and lints.
+//! `cargo xtask check`: checks formatting, lints and dependencies.
 
 use anyhow::Result;
 use quorate_toolchain::process;
 
-use crate::workspace;
+use crate::{dependencies, workspace};
 
 pub(crate) fn run() -> Result<()> {
     formatting()?;
+    dependencies::check()?;
     process::run(
         workspace::cargo()
             .args(["clippy", "--workspace", "--all-targets"])

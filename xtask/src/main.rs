@@ -1,6 +1,7 @@
 //! Commands for developers of Quorate: `cargo xtask COMMAND`.
 
 mod check;
+mod dependencies;
 mod executables;
 mod js_runtime;
 mod module_c;
@@ -26,9 +27,9 @@ struct XtaskArgs {
 
 #[derive(Subcommand)]
 enum XtaskCommand {
-    /// Check formatting and lints
+    /// Check formatting, lints, and the licences and sources of dependencies
     Check,
-    /// Check formatting and lints, and run all tests but the long ones
+    /// Check the same, and run all tests but the long ones
     Test,
     /// Run the long tests, in random order and with random seeds
     Soak(soak::SoakArgs),
@@ -44,6 +45,13 @@ enum XtaskCommand {
     CheckMacos,
     /// Build a release, and all packages of it
     Package(package::PackageArgs),
+    /// Record what a released commit writes and offers, in tests/releases/VERSION
+    Freeze {
+        /// Number of the release, such as 0.1.3
+        version: String,
+        /// The released commit
+        commit: String,
+    },
 }
 
 fn main() -> Result<()> {
@@ -51,20 +59,26 @@ fn main() -> Result<()> {
         XtaskCommand::Check => check::run(),
         XtaskCommand::Test => test::run(),
         XtaskCommand::Soak(arguments) => soak::run(&arguments),
-        XtaskCommand::Demo => demo(),
+        XtaskCommand::Demo => run_test_program("demo", &[]),
         XtaskCommand::Modules(arguments) => modules::run(&arguments),
         XtaskCommand::JsRuntime => js_runtime::run(),
         XtaskCommand::ModuleC(arguments) => module_c::run(&arguments),
         XtaskCommand::CheckMacos => package::macos::check(),
         XtaskCommand::Package(arguments) => package::run(&arguments),
+        XtaskCommand::Freeze { version, commit } => {
+            run_test_program("freeze", &[&version, &commit])
+        }
     }
 }
 
-fn demo() -> Result<()> {
+/// Runs a program of `tests/src/bin/`.
+fn run_test_program(name: &str, arguments: &[&str]) -> Result<()> {
     // Build both programs with one command, so that their dependencies are compiled only once.
     let packages = ["-p", "quorate", "-p", "quorate-tests"];
     process::run(workspace::cargo().arg("build").args(packages).arg("--bins"))?;
-    let demo = workspace::target_dir().join("debug/demo");
-    process::run(Command::new(demo).env("QUORATE_BINARY", workspace::quorate()))?;
+    let program = workspace::target_dir().join("debug").join(name);
+    process::run(
+        Command::new(program).args(arguments).env("QUORATE_BINARY", workspace::quorate()),
+    )?;
     Ok(())
 }

@@ -10,7 +10,7 @@ use std::thread::{self, available_parallelism};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{check, executables, modules, workspace};
+use crate::{check, dependencies, executables, modules, workspace};
 
 /// Environment variable with the number of tests that one executable runs at the same time.
 const TEST_THREADS: &str = "RUST_TEST_THREADS";
@@ -19,6 +19,7 @@ const EXECUTABLES_AT_ONCE: usize = 2;
 
 pub(crate) fn run() -> Result<()> {
     check::formatting()?;
+    dependencies::check()?;
     let mut executables = executables::build()?;
     // The largest ones take the longest, so they must not start last.
     executables.sort_by_key(|it| Reverse(fs::metadata(&it.path).map_or(0, |file| file.len())));

@@ -1,7 +1,7 @@
 //! Holds the command line and the names of errors against each release.
 //!
-//! The files in `cli/tests/releases/` come from the help and the explanations that the released programs
-//! printed. They never change. Hidden aliases count, so a renamed flag passes only if its old name works.
+//! The files in `cli/tests/releases/` and `tests/releases/` come from the help and the explanations that the
+//! released programs printed. They never change. Hidden aliases count, so a renamed flag passes only if its old name works.
 
 use std::collections::BTreeSet;
 
@@ -18,6 +18,10 @@ macro_rules! golden {
             include_str!(concat!("../../tests/releases/ed451dc/", $file)),
             include_str!(concat!("../../tests/releases/386b63d/", $file)),
         ]
+        .map(str::to_owned)
+        .into_iter()
+        .chain(quorate_tests::release::texts($file))
+        .collect::<Vec<String>>()
     };
 }
 
@@ -62,9 +66,9 @@ fn released_commands_flags_variables_defaults_and_values_exist() {
         facts
     };
     let (current, old) = (facts(Cli::command()), facts(OldCli::command()));
-    let [ed451dc, later @ ..] = golden!("command-line.txt");
-    let released = ed451dc.lines().filter(|fact| !old.contains(*fact));
-    let released = released.chain(later.into_iter().flat_map(str::lines));
+    let releases = golden!("command-line.txt");
+    let released = releases[0].lines().filter(|fact| !old.contains(*fact));
+    let released = released.chain(releases[1..].iter().flat_map(|it| it.lines()));
     let missing: Vec<_> = released.filter(|fact| !current.contains(*fact)).collect();
     assert!(missing.is_empty(), "released, and now gone: {missing:#?}");
 }
@@ -72,7 +76,7 @@ fn released_commands_flags_variables_defaults_and_values_exist() {
 /// Finds a new required argument, or a narrower syntax of a value.
 #[test]
 fn released_examples_are_accepted() {
-    for line in golden!("examples.jsonl").into_iter().flat_map(str::lines) {
+    for line in golden!("examples.jsonl").iter().flat_map(|it| it.lines()) {
         let words: Vec<String> = serde_json::from_str(line).expect("a list of words");
         if let Err(error) = Cli::parse_line(words) {
             panic!("{line}: {error}");
@@ -82,7 +86,7 @@ fn released_examples_are_accepted() {
 
 #[test]
 fn released_errors_keep_their_names_and_exit_codes() {
-    for line in golden!("errors.txt").into_iter().flat_map(str::lines) {
+    for line in golden!("errors.txt").iter().flat_map(|it| it.lines()) {
         let (name, exit) = line.split_once(' ').unwrap_or((line, ""));
         let page = explain::page(name).unwrap_or_else(|| panic!("the error {name} is gone"));
         assert!(exit.is_empty() || page.contains(&format!("Exit code {exit}")), "{line}");

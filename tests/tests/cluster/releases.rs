@@ -1,6 +1,8 @@
-//! Holds the current code against released commits. The golden data in `releases/` was written by those
-//! commits, and never changes.
+//! Holds the current code against released commits. Those commits wrote the golden data in `releases/` and
+//! `tests/releases/`, which never changes.
 
 mod data;
 mod interfaces;
+mod projects;
 mod rolling;
+mod rolling_application;

@@ -2,7 +2,7 @@
 //! module are long ones.
 
 mod clusters;
-mod project;
+pub(crate) mod project;
 mod tools;
 
 use std::path::{Path, PathBuf};

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 
 use crate::live::{open, start};
 
-mod provider;
+pub(crate) mod provider;
 
 use provider::{Key, Provider, base64, now, token};
 

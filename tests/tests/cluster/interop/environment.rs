@@ -41,6 +41,11 @@ impl Environment {
         Self::python_with("python-mypy-1", "import mypy", "mypy>=1.18,<2")
     }
 
+    /// Installs Ruff, which lints Python.
+    pub(crate) fn ruff() -> Result<Self> {
+        Self::python_with("python-ruff-0.14", "import ruff", "ruff>=0.14,<0.15")
+    }
+
     /// Installs a program that checks OpenAPI documents.
     pub(crate) fn openapi() -> Result<Self> {
         let name = "python-openapi-spec-validator-0";

@@ -5,6 +5,7 @@ mod live;
 mod nginx;
 mod project;
 mod random;
+mod released;
 mod values;
 mod web;
 

@@ -1,6 +1,7 @@
 //! Configuration keys, metrics, and the JSON of the CLI, the admin API and the HTTP API.
 //!
-//! `interfaces/` has a folder for each release, with what its program printed and answered.
+//! `tests/releases/` has a directory for each release, with what its program printed and answered.
+//! Those of 0.1.0 and 0.1.1 are in `interfaces/`, under their commits.
 //! `cli/src/compat/releases_test.rs` checks the command line and the names of errors.
 
 mod configuration;
@@ -12,11 +13,20 @@ mod readers;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const RELEASES: [&str; 2] = ["ed451dc", "386b63d"];
+use quorate_tests::release;
+
+const FIRST_RELEASES: [&str; 2] = ["ed451dc", "386b63d"];
+
+fn releases() -> Vec<String> {
+    FIRST_RELEASES.map(str::to_owned).into_iter().chain(release::versions()).collect()
+}
 
 /// Returns the path of a recording, or of a released module.
 fn path(release: &str, file: &str) -> PathBuf {
     let is_module = file.ends_with(".wasm");
+    if !FIRST_RELEASES.contains(&release) {
+        return release::directory(release).join(if is_module { "modules" } else { "" }).join(file);
+    }
     let folder =
         if is_module { "../modules/releases" } else { "tests/cluster/releases/interfaces" };
     Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join(release).join(file)

@@ -27,20 +27,20 @@ fn install() -> anyhow::Result<Environment> {
 }
 
 /// Returns the exit code, and standard output followed by standard error.
-pub(super) fn run(command: &mut Command) -> (Option<i32>, String) {
+pub(crate) fn run(command: &mut Command) -> (Option<i32>, String) {
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     (output.status.code(), text)
 }
 
 #[track_caller]
-pub(super) fn succeeded(command: &mut Command) -> String {
+pub(crate) fn succeeded(command: &mut Command) -> String {
     let (code, text) = run(command);
     assert_eq!(code, Some(0), "{command:?}\n{text}");
     text
 }
 
-pub(super) struct Project {
+pub(crate) struct Project {
     directory: TempDir,
 }
 
@@ -65,12 +65,19 @@ impl Project {
         project.with_packages()
     }
 
+    /// Unpacks a project that a release has created.
+    pub(crate) fn unpack(archive: &Path) -> Option<Self> {
+        let project = Self { directory: tempfile::tempdir().unwrap() };
+        quorate_tests::release::unpack(archive, project.directory.path()).unwrap();
+        project.with_packages()
+    }
+
     fn with_packages(self) -> Option<Self> {
         symlink(node_modules()?, self.path("node_modules")).unwrap();
         Some(self)
     }
 
-    pub(super) fn path(&self, file: &str) -> PathBuf {
+    pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.directory.path().join(file)
     }
 
@@ -80,17 +87,17 @@ impl Project {
         fs::write(self.path("src/module.ts"), source).unwrap();
     }
 
-    pub(super) fn command(&self, program: impl AsRef<Path>) -> Command {
+    pub(crate) fn command(&self, program: impl AsRef<Path>) -> Command {
         let mut command = Command::new(program.as_ref());
         command.current_dir(&self.directory);
         command
     }
 
-    pub(super) fn tool(&self, name: &str) -> Command {
+    pub(crate) fn tool(&self, name: &str) -> Command {
         self.command(self.path("node_modules/.bin").join(name))
     }
 
-    pub(super) fn quorate(&self, arguments: &[&str]) -> Command {
+    pub(crate) fn quorate(&self, arguments: &[&str]) -> Command {
         let mut quorate = self.command(quorate_binary(Profile::current()).unwrap());
         quorate.args(arguments);
         quorate

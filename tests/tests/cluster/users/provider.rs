@@ -28,13 +28,13 @@ pub(super) fn token(header: &Value, claims: &Value, sign: impl Fn(&[u8]) -> Vec<
 
 type Sign = Box<dyn Fn(&[u8]) -> Vec<u8>>;
 
-pub(super) struct Key {
+pub(crate) struct Key {
     pub(super) public: Value,
     pub(super) sign: Sign,
 }
 
 impl Key {
-    pub(super) fn ed25519(id: &str) -> Self {
+    pub(crate) fn ed25519(id: &str) -> Self {
         let secret = Ed25519KeyPair::generate_pkcs8(&SystemRandom::new()).unwrap();
         let pair = Ed25519KeyPair::from_pkcs8(secret.as_ref()).unwrap();
         let x = base64(pair.public_key());
@@ -53,7 +53,7 @@ impl Key {
         Self { public, sign: Box::new(sign) }
     }
 
-    pub(super) fn token(&self, claims: &Value) -> String {
+    pub(crate) fn token(&self, claims: &Value) -> String {
         token(&json!({"alg": self.public["alg"], "kid": self.public["kid"]}), claims, &self.sign)
     }
 }
@@ -65,13 +65,13 @@ struct State {
     key_requests: usize,
 }
 
-pub(super) struct Provider {
+pub(crate) struct Provider {
     pub(super) issuer: String,
     state: Arc<Mutex<State>>,
 }
 
 impl Provider {
-    pub(super) async fn start(keys: &[&Key]) -> Self {
+    pub(crate) async fn start(keys: &[&Key]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let issuer = format!("http://{}/realm", listener.local_addr().unwrap());
         let provider = Self { issuer: issuer.clone(), state: Arc::default() };
@@ -102,12 +102,12 @@ impl Provider {
     }
 
     /// Returns the claims of a valid token.
-    pub(super) fn claims(&self, id: &str) -> Value {
+    pub(crate) fn claims(&self, id: &str) -> Value {
         json!({"iss": self.issuer, "aud": "orders", "sub": id, "exp": now() + 3600})
     }
 
     /// Returns the table `[users]` of a node.
-    pub(super) fn table(&self) -> String {
+    pub(crate) fn table(&self) -> String {
         format!("[users]\nissuer = '{}'\naudience = 'orders'\nclaims = ['role']\n", self.issuer)
     }
 }

@@ -6,7 +6,14 @@ use quorate_node::config::{Config, Error, Layers, environment, load};
 use quorate_tests::{Cluster, Settings};
 use serde_json::Value;
 
-use super::{RELEASES, golden};
+use super::{golden, releases};
+
+/// The keys of the table `users` have an effect only together with these.
+const NEEDED_FOR_USERS: [(&str, &str); 3] = [
+    ("QUORATE_SECURITY__IDENTITY", "/etc/quorate"),
+    ("QUORATE_USERS__ISSUER", "https://login.shop.example"),
+    ("QUORATE_USERS__AUDIENCE", "orders"),
+];
 
 fn read(text: &str, variables: &[(&str, &str)]) -> Result<Config, Error> {
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -32,18 +39,23 @@ fn keys(text: &str) -> Vec<(&str, &str, &str)> {
 
 #[test]
 fn every_released_key_works_in_a_file_and_as_a_variable() {
-    for release in RELEASES {
-        let text = golden(release, "default.toml");
+    for release in releases() {
+        let text = golden(&release, "default.toml");
         read(&text, &[]).unwrap();
         assert!(keys(&text).len() >= 29);
         for (table, key, value) in keys(&text) {
-            let from_file = read(&format!("[{table}]\n{key} = {value}\n"), &[]).unwrap();
+            let name = format!("QUORATE_{}__{key}", table.replace('.', "__"));
+            let name = name.replace('-', "_").to_uppercase();
+            let needed = NEEDED_FOR_USERS.into_iter().filter(|it| table == "users" && it.0 != name);
+            let mut variables: Vec<_> = needed.collect();
+            // A relative path starts in another directory for a file than for a variable.
+            let value = value.replace("jwks.json", "/jwks.json");
+            let from_file = read(&format!("[{table}]\n{key} = {value}\n"), &variables).unwrap();
             // A variable cannot have a list.
             if !value.starts_with('[') {
-                let name = format!("QUORATE_{}__{key}", table.replace('.', "__"));
-                let name = name.replace('-', "_").to_uppercase();
                 let value = value.trim_matches('"').replace('_', "");
-                assert_eq!(read("", &[(&name, &value)]).unwrap(), from_file, "{release}: {name}");
+                variables.push((&name, &value));
+                assert_eq!(read("", &variables).unwrap(), from_file, "{release}: {name}");
             }
         }
     }

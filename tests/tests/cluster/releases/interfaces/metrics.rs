@@ -1,34 +1,13 @@
 //! Names, types and labels of all metrics, also of those that a node shows only after a rare event.
 
 use quorate_runtime::metrics::{
-    Entry, File, InStage, Metrics, ModuleInfo, Peer, Reason, RequestKind, RequestOutcome, Slug,
-    TrapCode, UpgradeOutcome,
+    Entry, File, HttpOutcome, HttpRoute, InStage, Metrics, ModuleInfo, Peer, Reason, RequestKind,
+    RequestOutcome, Slug, TrapCode, UpgradeOutcome,
 };
+use quorate_tests::release::{WITHOUT_SUBJECT, families, missing};
 use serde_json::{Value, json};
 
-use super::exchanges::missing;
-use super::{RELEASES, golden};
-
-/// These metrics of ed451dc counted relayed messages. Nodes do not relay any more.
-pub(super) const WITHOUT_SUBJECT: [&str; 3] =
-    ["quorate_relays_open", "quorate_relayed_connections", "quorate_relay_messages_dropped"];
-
-/// Returns the type and the labels of each metric in the text of `/metrics`.
-pub(super) fn families(text: &str) -> Value {
-    let (mut families, mut name) = (json!({}), "");
-    for line in text.lines() {
-        if let Some(family) = line.strip_prefix("# TYPE ") {
-            let kind;
-            (name, kind) = family.split_once(' ').unwrap();
-            families[name] = json!({ "type": kind, "labels": {} });
-        } else if let Some((_, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
-            for (label, _) in labels.split("\",").filter_map(|pair| pair.split_once('=')) {
-                families[name]["labels"][label] = true.into();
-            }
-        }
-    }
-    families
-}
+use super::{golden, releases};
 
 #[test]
 fn released_metrics_keep_their_names_types_and_labels() {
@@ -42,7 +21,10 @@ fn released_metrics_keep_their_names_types_and_labels() {
     let (name, version, hash) = Default::default();
     metrics.set_module(&ModuleInfo { name, version, hash, state_version: 1 });
     show! {
-        certificate_expires: [];
+        certificate_expires, disk_free, user_keys: [];
+        http_requests: HttpOutcome { route: slug, status: 200 };
+        http_request_duration: HttpRoute { route: slug };
+        http_requests_refused: reason;
         raft_replication_lag, peer_round_trip_time, peer_sent_bytes, peer_received_bytes: peer;
         sessions_closed, sessions_rejected, client_messages_refused: reason;
         client_connections_refused, client_connections_closed: reason;
@@ -55,10 +37,10 @@ fn released_metrics_keep_their_names_types_and_labels() {
         module_traps: TrapCode { code: slug };
     }
     let current = families(&metrics.encode());
-    for release in RELEASES {
+    for release in releases() {
         let mut released = json!({});
         // A line has the name, the type and the labels.
-        for line in golden(release, "metrics.txt").lines() {
+        for line in golden(&release, "metrics.txt").lines() {
             let mut words = line.split(' ');
             let (name, kind) = (words.next().unwrap(), words.next().unwrap());
             if !WITHOUT_SUBJECT.contains(&name) {
@@ -66,6 +48,6 @@ fn released_metrics_keep_their_names_types_and_labels() {
                 released[name] = json!({ "type": kind, "labels": labels });
             }
         }
-        assert_eq!(missing(&released, &current, release), [""; 0]);
+        assert_eq!(missing(&released, &current, &release), [""; 0]);
     }
 }

@@ -6,15 +6,17 @@ use quorate_node::admin::{
     UploadedModuleInfo,
 };
 use quorate_node::modules::DryRunReport;
+use quorate_tests::release::missing;
 use serde_json::{Value, from_value, json};
 
-use super::exchanges::missing;
-use super::{RELEASES, golden};
+use super::{golden, releases};
 
 /// Returns the successful answers of all releases to a request.
 fn answers(request: &str) -> Vec<Value> {
-    let files =
-        RELEASES.map(|it| ["kv.jsonl", "modules.jsonl", "members.jsonl"].map(|f| golden(it, f)));
+    let files = releases()
+        .into_iter()
+        .map(|it| ["kv.jsonl", "modules.jsonl", "members.jsonl"].map(|f| golden(&it, f)));
+    let files: Vec<_> = files.collect();
     let steps = files.iter().flatten().flat_map(|file| file.lines());
     let steps = steps.map(|line| serde_json::from_str::<Value>(line).unwrap());
     let steps = steps.filter(|step| {

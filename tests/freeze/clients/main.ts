@@ -1,0 +1,33 @@
+// A program for the generated client of the module depot. Its arguments are the address of a node.
+
+import { Depot, NoParcelError, type Parcel, QuorateError } from "./depot";
+
+function check(condition: boolean, what: string): void {
+  if (!condition) throw new Error(what);
+}
+
+async function main(): Promise<void> {
+  const urls = process.argv.slice(2);
+  const owner = `ts-${Date.now()}`;
+  const [client, user] = [new Depot(urls), new Depot(urls, { token: () => `dev:${owner}` })];
+
+  const refusal = await user.query.parcels({ owner }).catch((error: unknown) => error);
+  check(refusal instanceof NoParcelError && refusal.fields.owner === owner, "a named error");
+  const forbidden = await user.deliver(1).catch((error: unknown) => error);
+  check(forbidden instanceof QuorateError && forbidden.type === "forbidden", "a closed command");
+  check(forbidden instanceof QuorateError && forbidden.applied === "no", "nothing is applied");
+
+  const id = await user.sendParcel({}, { key: owner });
+  check(id === (await user.sendParcel({}, { key: owner })), "a repeat");
+  for await (const page of user.live.parcels({ owner })) {
+    const [parcel]: Parcel[] = page.items;
+    check(parcel?.large[1] === 2n ** 64n - 1n && parcel.size === "letter", "exact values");
+    if (page.next !== null) break;
+    await user.sendParcel({});
+  }
+
+  const job: bigint = await client.deliver(3);
+  check((await client.query.job(job))?.state === "waiting", "a job");
+}
+
+main();

@@ -1,0 +1,61 @@
+//! Records the bytes that the libraries of a release store, and a project with its copy of the library.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Result;
+
+use crate::{Release, copy_directory, input, output};
+
+/// Runs `stored.rs` with the crates of the release.
+pub(crate) fn freeze_rust(release: &Release) -> Result<()> {
+    let source = fs::read_to_string(input("stored.rs"))?;
+    let examples = release.sources.join("guest-sdk/examples");
+    fs::create_dir_all(&examples)?;
+    let main = "fn main() { print!(\"{}\", transcript()); }\n";
+    fs::write(examples.join("stored.rs"), format!("{source}{main}"))?;
+    let transcript =
+        output(release.cargo("run").args(["--package=quorate-guest", "--example=stored"]))?;
+    release.write("stored.rs", source)?;
+    release.write("stored.txt", transcript)
+}
+
+/// Creates a project with the CLI of the release, runs its test, and generates its clients.
+pub(crate) fn freeze_typescript(release: &Release) -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let (project, clients) = (directory.path().join("depot"), directory.path().join("clients"));
+    let quorate = |directory: &Path, line: &str| {
+        let mut quorate = release.quorate(&line.split(' ').collect::<Vec<_>>());
+        output(quorate.current_dir(directory).env("QUORATE_FREEZE", "1"))
+    };
+    let install = |directory: &Path, packages: &[&str]| {
+        let mut npm = Command::new("npm");
+        npm.args(["install", "--no-package-lock", "--no-audit", "--no-fund", "--prefix=."]);
+        output(npm.args(packages).current_dir(directory))
+    };
+    quorate(directory.path(), "new depot --language ts")?;
+    fs::remove_dir_all(project.join("tests"))?;
+    copy_directory(&input("project"), &project)?;
+    install(&project, &[])?;
+
+    // Later versions of the compiler have no API for JavaScript.
+    install(directory.path(), &["typescript@5"])?;
+    fs::copy(input("names.mjs"), directory.path().join("names.mjs"))?;
+    let names = output(Command::new("node").arg("../names.mjs").current_dir(&project))?;
+    fs::write(project.join("tests/names.ts"), names)?;
+
+    quorate(&project, "module test")?;
+    fs::rename(project.join("target/depot.wasm"), project.join("released.wasm"))?;
+    for generated in ["node_modules", "target"] {
+        fs::remove_dir_all(project.join(generated))?;
+    }
+    release.pack("project.tar.xz", &project, &["."])?;
+
+    copy_directory(&input("clients"), &clients)?;
+    for language in ["ts", "py"] {
+        let module = "--exact --module ../depot/released.wasm";
+        quorate(&clients, &format!("generate {language} {module} --out depot.{language}"))?;
+    }
+    release.pack("clients.tar.xz", &clients, &["."])
+}

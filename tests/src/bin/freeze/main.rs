@@ -1,0 +1,153 @@
+//! `cargo xtask freeze VERSION COMMIT`: records what a release writes and offers (docs/releasing.md).
+//!
+//! Everything comes from the sources of the commit, and from the `quorate` that is built from them. The
+//! programs and steps that they run are in `tests/freeze/`.
+
+mod api;
+mod command_line;
+mod libraries;
+mod recordings;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use quorate_tests::till::till;
+use quorate_tests::{release, released_binary, released_sources};
+
+struct Release {
+    sources: PathBuf,
+    binary: PathBuf,
+    /// The directory that gets the frozen files.
+    frozen: PathBuf,
+}
+
+impl Release {
+    fn quorate(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.args(arguments);
+        command
+    }
+
+    /// Runs cargo in the sources. A stable rustdoc writes JSON only with this variable, and a command
+    /// without it would compile all dependencies again.
+    fn cargo(&self, verb: &str) -> Command {
+        let mut cargo = Command::new("cargo");
+        cargo.args([verb, "--locked", "--target-dir=target"]);
+        cargo.env("RUSTC_BOOTSTRAP", "1").current_dir(&self.sources);
+        cargo
+    }
+
+    fn write(&self, file: &str, content: impl AsRef<[u8]>) -> Result<()> {
+        eprintln!("writing {file}");
+        fs::write(self.frozen.join(file), content).with_context(|| format!("write {file}"))
+    }
+
+    /// Packs files of a directory, without the names and times of this machine.
+    fn pack(&self, archive: &str, directory: &Path, files: &[&str]) -> Result<()> {
+        eprintln!("writing {archive}");
+        let mut tar = Command::new("tar");
+        tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=@0"]);
+        // A node creates these again.
+        tar.args(["--exclude=reserve", "--exclude=code", "--sparse", "-cJf"]);
+        output(tar.arg(self.frozen.join(archive)).args(files).current_dir(directory)).map(drop)
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [version, commit] = &arguments[..] else { bail!("usage: freeze VERSION COMMIT") };
+    let numbers: Vec<_> = version.split('.').map(str::parse::<u32>).collect();
+    ensure!(matches!(numbers[..], [Ok(_), Ok(_), Ok(_)]), "{version} is no version like 0.1.3");
+    let is_hash = commit.len() >= 7 && commit.bytes().all(|byte| byte.is_ascii_hexdigit());
+    ensure!(is_hash, "name the commit by its hash, not as {commit}");
+    let destination = release::directory(version);
+    ensure!(!destination.exists(), "{} exists, and must never change", destination.display());
+
+    let unknown = || format!("the history lacks the commit {commit}");
+    let sources = released_sources(commit)?.with_context(unknown)?;
+    let binary = released_binary(commit)?.with_context(unknown)?;
+    // The tests see the release only when it is complete.
+    let unfinished = tempfile::tempdir_in(binary.with_file_name(""))?;
+    let frozen = unfinished.path().to_owned();
+    let release = Release { sources, binary, frozen };
+
+    release.write("commit", format!("{commit}\n"))?;
+    release.write("default.toml", output(&mut release.quorate(&["config", "default"]))?)?;
+    release.write("metrics.txt", metrics(&release)?)?;
+    command_line::freeze(&release)?;
+    modules(&release)?;
+    recordings::freeze(&release).await?;
+    release.write("api.rs", api::program(&release, version)?)?;
+    libraries::freeze_rust(&release)?;
+    libraries::freeze_typescript(&release)?;
+
+    copy_directory(&release.frozen, &destination)?;
+    let programs = release::directory("programs.rs");
+    let line = format!("release!(v{}, \"{version}\");\n", version.replace('.', "_"));
+    let text = fs::read_to_string(&programs)?;
+    if !text.contains(&line) {
+        fs::write(programs, text + &line)?;
+    }
+    eprintln!("froze {version} in {}", destination.display());
+    Ok(())
+}
+
+/// Returns a path in `tests/freeze/`.
+fn input(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("freeze").join(path)
+}
+
+/// Runs a program, and returns its standard output.
+fn output(command: &mut Command) -> Result<String> {
+    let output = command.stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("run {command:?}"))?;
+    let text = String::from_utf8(output.stdout)?;
+    ensure!(output.status.success(), "{command:?} has failed ({}):\n{text}", output.status);
+    Ok(text)
+}
+
+fn copy_directory(from: &Path, to: &Path) -> Result<()> {
+    output(Command::new("cp").arg("-R").arg(from.join(".")).arg(to)).map(drop)
+}
+
+/// Returns a line for each metric of a node, with its type and labels. Some exist only after a rare event,
+/// so they come from the manual, which a test holds against the code.
+fn metrics(release: &Release) -> Result<String> {
+    let mut lines = String::new();
+    for row in fs::read_to_string(release.sources.join("docs/metrics.md"))?.lines() {
+        let cells: Vec<_> = row.split('|').map(str::trim).collect();
+        let ["", names, kind @ ("counter" | "gauge" | "histogram" | "info"), labels, ..] =
+            cells[..]
+        else {
+            continue;
+        };
+        for name in names.split(", ").map(|name| name.trim_matches('`')) {
+            let suffix = if kind == "info" { "_info" } else { "_total" };
+            let name = name.strip_suffix(suffix).unwrap_or(name);
+            // The recordings have those of the backup's process.
+            if !name.starts_with("quorate_backup_") {
+                lines += format!("{name} {kind} {}", labels.replace(',', "")).trim_end();
+                lines += "\n";
+            }
+        }
+    }
+    ensure!(!lines.is_empty(), "docs/metrics.md has no table of metrics");
+    Ok(lines)
+}
+
+/// Copies the prebuilt modules and their scripts.
+fn modules(release: &Release) -> Result<()> {
+    fs::create_dir(release.frozen.join("modules"))?;
+    let read = |path: String| fs::read(release.sources.join("modules").join(path));
+    for name in ["counter", "counter-c", "kv", "probe", "work-queue"] {
+        release.write(&format!("modules/{name}.wasm"), read(format!("prebuilt/{name}.wasm"))?)?;
+        if name != "counter-c" {
+            let script = read(format!("{name}/behaviour.jsonl"))?;
+            release.write(&format!("modules/{name}.jsonl"), script)?;
+        }
+    }
+    release.write("modules/till.wasm", till(true))
+}

@@ -1,0 +1,53 @@
+//! The releases that `cargo xtask freeze` has recorded in `tests/releases/` (docs/releasing.md).
+
+mod comparison;
+mod replay;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+pub use self::comparison::{WITHOUT_SUBJECT, families, missing};
+pub use self::replay::Replay;
+
+/// Returns the directory of a release.
+#[must_use]
+pub fn directory(version: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases").join(version)
+}
+
+/// Returns the numbers of all frozen releases, oldest first.
+///
+/// # Panics
+/// Panics if there is none, so that no loop over them is empty.
+#[must_use]
+pub fn versions() -> Vec<String> {
+    let entries = fs::read_dir(directory("")).into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let mut versions: Vec<_> = names.filter(|name| directory(name).is_dir()).collect();
+    versions.sort_by_key(|version| (version.len(), version.clone()));
+    assert!(!versions.is_empty(), "{} has no release", directory("").display());
+    versions
+}
+
+/// Returns the text of this file in each frozen release.
+///
+/// # Panics
+/// Panics if a release lacks the file.
+#[must_use]
+pub fn texts(file: &str) -> Vec<String> {
+    let read = |version: &String| fs::read_to_string(directory(version).join(file));
+    versions().iter().map(read).collect::<Result<_, _>>().expect("each release has the file")
+}
+
+/// Unpacks a file `.tar.xz` into a directory.
+///
+/// # Errors
+/// Returns an error if `tar` fails.
+pub fn unpack(archive: &Path, directory: &Path) -> Result<()> {
+    let status = Command::new("tar").arg("-xJmf").arg(archive).current_dir(directory).status()?;
+    ensure!(status.success(), "tar cannot unpack {}: {status}", archive.display());
+    Ok(())
+}
