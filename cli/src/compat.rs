@@ -1,4 +1,4 @@
-//! Deprecated commands, names and formats of release ed451dc. The help does not show them.
+//! Deprecated commands, names and formats of release 0.1.0. The help does not show them.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -154,7 +154,7 @@ pub(crate) async fn repair_skip(args: &OldSkipArgs, options: &GlobalArgs) -> Res
     skip::run(&RepairSkipArgs { data_dir, index, position, whole }, options).await
 }
 
-/// A job of the module work-queue of ed451dc. A cluster runs that module until it gets another one.
+/// A job of the module work-queue of 0.1.0. A cluster runs that module until it gets another one.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct OldJob {

@@ -6,14 +6,14 @@
 //!
 //! | level | adds |
 //! |---|---|
-//! | 1 | the behaviour of release ed451dc; see [`FIRST`] |
+//! | 1 | the behaviour of release 0.1.0; see [`FIRST`] |
 //! | 2 | membership plans, `RefuseGrowth`, and events that are repeated if the module fails |
 //! | 3 | commands with an idempotency key; one record for the responses of a session in an entry |
 //! | 4 | idempotency keys that no clock jump expires, and a limit for their responses; see [`KEY_CLOCK`] |
 //! | 5 | a new module prepares the data, and learns of the existing sessions; see [`PREPARATION`] |
 //! | 6 | commands of users; see [`USERS`] |
 
-/// Level of release ed451dc. It differs from the next level in these rules:
+/// Level of release 0.1.0. It differs from the next level in these rules:
 ///
 /// - The name of a timer is the key that the module chose, and its record has no first due time.
 /// - An event at which the module fails is not repeated.

@@ -68,7 +68,7 @@ async fn attempt(deps: &GatewayDeps) -> Result<LoadedState, TakeoverError> {
     LoadedState::load(&*deps.state.view()).map_err(TakeoverError::Fault)
 }
 
-/// Raises the core level of a new cluster, or of data that release ed451dc has written. Later levels
+/// Raises the core level of a new cluster, or of data that release 0.1.0 has written. Later levels
 /// are raised while the leader serves, because a member that does not answer would delay each takeover.
 async fn raise_first_level(deps: &GatewayDeps) -> Result<(), TakeoverError> {
     let current = query::levels(&*deps.state.view()).map_err(TakeoverError::Fault)?;

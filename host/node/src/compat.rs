@@ -1,4 +1,4 @@
-//! Deprecated names of release ed451dc, in the configuration and in the JSON of the admin API.
+//! Deprecated names of release 0.1.0, in the configuration and in the JSON of the admin API.
 //!
 //! A type with a renamed field has `#[serde(remote = "Self")]`, so that serde derives plain functions.
 //! The traits are implemented here, on top of these functions.
@@ -27,7 +27,7 @@ pub(crate) const CONFIG_KEYS: &[(&str, &str, &str)] =
 /// Largest `genesis.memory-max` that a configuration may have. See [`usable_memory`].
 pub(crate) const MEMORY_MAX_GIB: u64 = 4;
 
-/// Lowers a `memory-max` of ed451dc to the memory that an instance can get.
+/// Lowers a `memory-max` of 0.1.0 to the memory that an instance can get.
 pub(crate) fn usable_memory(bytes: u64) -> u64 {
     bytes.min(MEMORY_BYTES_CEILING)
 }

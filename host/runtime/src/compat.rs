@@ -1,4 +1,4 @@
-//! Deprecated names of metrics, from release ed451dc. Each shares its value with the current name.
+//! Deprecated names of metrics, from release 0.1.0. Each shares its value with the current name.
 
 use prometheus_client::registry::Registry;
 

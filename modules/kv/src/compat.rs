@@ -1,13 +1,13 @@
 //! Migration from and to state version 1.
 //!
-//! Two releases have this state version. Commit 386b63d stores its data as today. Commit ed451dc
+//! Two releases have this state version. Release 0.1.1 stores its data as today. Release 0.1.0
 //! has the same values, but keeps the watches in other collections.
 
 use quorate_guest::prelude::*;
 
 use crate::{Kv, WATCHES};
 
-/// Is set if the module before this one was certainly that of ed451dc.
+/// Is set if the module before this one was certainly that of 0.1.0.
 pub(crate) const CONVERTED: Item<()> = Item::new("converted");
 
 const OLD_WATCHERS: Map<(String, SessionId), (), Raw> = Map::new("watchers");
@@ -57,18 +57,19 @@ pub(crate) fn up(cx: &mut Context<Kv>) -> Result<MigrationProgress> {
     Ok(MigrationProgress::More(Vec::new()))
 }
 
-/// A module does not learn which module follows it, so the argument names the release.
+/// A module does not learn which module follows it, so the argument names the release, by its
+/// number or its commit.
 pub(crate) fn down(cx: &mut Context<Kv>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
     let is_converted = CONVERTED.get(cx)?.is_some();
     CONVERTED.remove(cx)?;
-    let choice =
-        "add `--argument ed451dc` or `--argument 386b63d`, for the release of the older kv";
+    let choice = "name the release of the older kv with `--argument 0.1.0` or `--argument 0.1.1`, or its \
+         commit, as in `--argument ed451dc`";
     match step.argument {
-        b"ed451dc" => return convert_back(cx, step),
-        b"386b63d" => {}
+        b"0.1.0" | b"ed451dc" => return convert_back(cx, step),
+        b"0.1.1" | b"386b63d" => {}
         b"" if BY_SESSION.prefix(cx, &true).next().is_none() => {}
         b"" if !is_converted => {
-            log!(cx, Level::Warn, "the watches are kept for kv of 386b63d; ed451dc ignores them");
+            log!(cx, Level::Warn, "the watches are kept for kv of 0.1.1; 0.1.0 ignores them");
         }
         _ => return Err(Error::new(REFUSED, format!("watches have two layouts: {choice}"))),
     }

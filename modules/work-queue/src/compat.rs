@@ -1,6 +1,6 @@
 //! Migration from and to state version 1.
 //!
-//! Two releases have this state version. Commit 386b63d stores its data as today. Commit ed451dc
+//! Two releases have this state version. Release 0.1.1 stores its data as today. Release 0.1.0
 //! has collections of its own, which this file converts. It writes the keys of [`Jobs`] directly,
 //! because that collection can only add new jobs.
 
@@ -10,7 +10,7 @@ use quorate_guest::prelude::*;
 
 use crate::{JOBS, JobResult, RESULTS, WorkQueue};
 
-/// Is set if the module before this one was certainly that of ed451dc.
+/// Is set if the module before this one was certainly that of 0.1.0.
 pub(crate) const CONVERTED: Item<()> = Item::new("converted");
 
 /// A name and a value.
@@ -54,7 +54,7 @@ const TIMERS_MAX: u64 = 10_000;
 /// Error code of a refused migration.
 const REFUSED: u32 = 100;
 
-/// Stands in the place of the old totals after a rollback. The module of ed451dc then fails with
+/// Stands in the place of the old totals after a rollback. The module of 0.1.0 then fails with
 /// this text in every operation, instead of starting an empty queue over the jobs.
 const BARRIER: &[u8] = br#""this data belongs to a later work-queue: run quorate module rollback""#;
 const RAW_TOTALS: Item<Vec<u8>, Raw> = Item::new("totals");
@@ -207,7 +207,7 @@ fn has_old_data(cx: &mut Context<WorkQueue>) -> Result<bool> {
         return Ok(false);
     }
     let text = if JOBS.totals(cx)?.submitted > 0 {
-        "the data has jobs of the work-queue of ed451dc and of 386b63d, with the same ids: let the \
+        "the data has jobs of the work-queue of 0.1.0 and of 0.1.1, with the same ids: let the \
          workers finish them with both modules, then deploy with `--mode reinstall`"
     } else if totals.is_some_and(|totals| totals.in_hand + totals.pausing > TIMERS_MAX) {
         "more than 10000 jobs are running or pausing: stop the workers, wait a minute, and deploy \
@@ -305,12 +305,13 @@ fn finish(cx: &mut Context<WorkQueue>, cursor: &Cursor) -> Result<()> {
     CONVERTED.set(cx, &())
 }
 
-/// Keeps the data for the module of 386b63d. A module does not learn which module follows it, so
+/// Keeps the data for the module of 0.1.1. A module does not learn which module follows it, so
 /// after a conversion the argument must confirm this.
 pub(crate) fn down(cx: &mut Context<WorkQueue>, argument: &[u8]) -> Result<()> {
-    if argument != b"386b63d" && (!argument.is_empty() || CONVERTED.get(cx)?.is_some()) {
-        let text = "the work-queue of ed451dc cannot read this data: to go back to it, restore a \
-                    snapshot. For the work-queue of 386b63d, add `--argument 386b63d`";
+    let is_confirmed = matches!(argument, b"0.1.1" | b"386b63d");
+    if !is_confirmed && (!argument.is_empty() || CONVERTED.get(cx)?.is_some()) {
+        let text = "the work-queue of 0.1.0 cannot read this data: to go back to it, restore a \
+                    snapshot. For the work-queue of 0.1.1, add `--argument 0.1.1`";
         return Err(Error::new(REFUSED, text));
     }
     CONVERTED.remove(cx)?;

@@ -190,7 +190,7 @@ impl ClientMessage {
                 session: SessionId(r.array()?),
                 secret: SessionSecret(r.array()?),
                 nonce: r.nonce()?,
-                // Clients of release ed451dc end the message before this field.
+                // Clients of release 0.1.0 end the message before this field.
                 received: if r.rest().is_empty() {
                     None
                 } else {

@@ -79,7 +79,7 @@ impl SimMachine {
             return Err(StartError::Snapshot(text));
         }
         self.limits = query::limits(&restored.state)?;
-        // The simulator of release 386b63d wrote the newer timers, but no level.
+        // The simulator of release 0.1.1 wrote the newer timers, but no level.
         let mut state = restored.state;
         if restored.is_simulated && has_newer_timers(&state) {
             state = at_newest_level(state);

@@ -66,6 +66,21 @@ fn links_lead_to_existing_files_and_headings() {
 }
 
 #[test]
+fn only_the_table_of_releases_names_their_commits() {
+    let table = fs::read_to_string(root().join("docs/compatibility.md")).unwrap();
+    let rows = table.lines().filter(|line| line.starts_with("| 0.1."));
+    let commits: Vec<_> = rows.filter_map(|row| row.split(" | `").nth(1)?.get(..7)).collect();
+    let commits: Vec<_> = commits.iter().filter(|it| u32::from_str_radix(it, 16).is_ok()).collect();
+    assert!(commits.len() >= 3, "{commits:?}");
+    for (document, text) in manual() {
+        let allowed = usize::from(document.ends_with("compatibility.md"));
+        for commit in &commits {
+            assert_eq!(text.matches(**commit).count(), allowed, "{}: {commit}", document.display());
+        }
+    }
+}
+
+#[test]
 fn named_source_files_exist() {
     for (document, text) in manual() {
         // Other paths are relative, or belong to the crate of a user.

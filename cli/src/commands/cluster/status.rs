@@ -106,7 +106,7 @@ impl ClusterReport {
     /// in the cluster.
     fn new(survey: Survey, members: Result<Vec<MemberStatus>, String>) -> Self {
         let mut problems = Vec::from_iter(survey.different_clusters());
-        // A node of 386b63d has no verdict, but lists the members only if a majority confirms it.
+        // A node of 0.1.1 has no verdict, but lists the members only if a majority confirms it.
         let lost_majority = lost_majority(&survey);
         let leader = leader(&survey).filter(|_| members.is_ok() || lost_majority.is_none());
         let leader = leader.map(|(_, status)| status.node_id.to_string());

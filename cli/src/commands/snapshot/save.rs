@@ -189,7 +189,7 @@ impl Download<'_> {
     }
 }
 
-/// Lets a majority confirm a node of 386b63d as the leader. Such a node does not ask by itself before a
+/// Lets a majority confirm a node of 0.1.1 as the leader. Such a node does not ask by itself before a
 /// snapshot, but before it lists the members.
 async fn confirm_old_node(admin: &AdminClient) -> Result<(), NodeError> {
     match admin.members().await {

@@ -224,7 +224,7 @@ impl RestoredSnapshot {
     }
 }
 
-/// Returns the first plan of the old cluster, if its data has none. Release ed451dc wrote no plan, but
+/// Returns the first plan of the old cluster, if its data has none. Release 0.1.0 wrote no plan, but
 /// the new leader learns from it that the sessions belong to another cluster.
 fn missing_plan(
     view: &dyn StateView,

@@ -9,7 +9,7 @@ use crate::{Identity, LogPosition};
 
 /// Format of the file. Files of another format are refused.
 ///
-/// Release ed451dc wrote the same format, but without the size of the data in `contents`. The first
+/// Release 0.1.0 wrote the same format, but without the size of the data in `contents`. The first
 /// flush adds the size.
 pub const FORMAT: u32 = 1;
 

@@ -12,7 +12,7 @@ fn info(id: u64) -> MemberInfo {
     MemberInfo { id, incarnation: String::new(), raft, client, admin, voter: true }
 }
 
-/// Returns the status of a node of 386b63d, which has no verdict. Node 1 leads nodes 2 and 3.
+/// Returns the status of a node of 0.1.1, which has no verdict. Node 1 leads nodes 2 and 3.
 fn status(id: u64) -> Status {
     let status = json!({
         "node-id": id.to_string(), "name": format!("node-{id}"), "cluster-name": "dev", "cluster-id": "ab",
