@@ -2,6 +2,7 @@
 
 pub mod curve;
 pub mod entry;
+pub mod javascript;
 pub mod protocol;
 pub mod segment;
 pub mod zmtp;

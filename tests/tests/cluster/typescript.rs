@@ -1,13 +1,20 @@
-//! Modules in TypeScript. A debug build compiles QuickJS for half a minute, so all tests that run such a
-//! module are long ones.
+//! Modules in TypeScript. A debug build compiles QuickJS for half a minute. So the ordinary tests run only one
+//! module, the probe, and share its compiled code.
 
 mod clusters;
 pub(crate) mod project;
 mod tools;
+mod values;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use self::project::probe;
 use self::project::{Project, node_modules, succeeded};
+
+/// Reads a setting of a random test from the environment.
+pub(crate) fn number(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
+}
 
 fn guest_js() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../guest-js")

@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_tests::{Profile, quorate_binary};
+use quorate_tests::{Probe, Profile, quorate_binary};
 use tempfile::TempDir;
 
 use super::guest_js;
@@ -14,6 +14,12 @@ use crate::interop::environment::Environment;
 /// Returns the installed packages of `guest-js/package.json`. Without Node.js, skips the test.
 pub(super) fn node_modules() -> Option<PathBuf> {
     Some(Environment::install(install, "TypeScript")?.file("node_modules"))
+}
+
+/// Starts the module that runs programs. Without Node.js or its packages, the test fails.
+pub(crate) fn probe() -> Probe {
+    let packages = install().expect("npm installs the packages of guest-js/package.json");
+    Probe::start(&packages.file("node_modules")).unwrap()
 }
 
 fn install() -> anyhow::Result<Environment> {

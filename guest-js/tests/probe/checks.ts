@@ -1,0 +1,71 @@
+// Assertions inside a module.
+
+import { type Context, item, type Range, type Type } from "quorate";
+import { inspect } from "quorate/inspect";
+
+type Fields = Record<string, unknown>;
+
+const isObject = (value: unknown): value is Fields => typeof value === "object" && value !== null;
+
+/** Unless `isStrict`, 0 equals -0, and prototypes do not matter. A field that is absent equals `undefined`. */
+function isSame(one: unknown, other: unknown, isStrict: boolean): boolean {
+  if (!isObject(one) || !isObject(other)) return isStrict ? Object.is(one, other) : one === other;
+  const kindOf = (it: Fields) => (isStrict ? Object.getPrototypeOf(it) : Object.prototype.toString.call(it));
+  const field = (it: Fields, name: string) => (isStrict || Object.hasOwn(it, name) ? it[name] : undefined);
+  const names = [...Object.keys(one), ...Object.keys(other), ...(Array.isArray(one) ? ["length"] : [])];
+  return (
+    kindOf(one) === kindOf(other) &&
+    [...new Set(names)].every((name) => isSame(field(one, name), field(other, name), isStrict))
+  );
+}
+
+export function expect(actual: unknown, expected: unknown, what = "the value", isStrict = true): void {
+  if (!isSame(actual, expected, isStrict)) {
+    throw new Error(`${what} is ${inspect(actual, 8)}, and not ${inspect(expected, 8)}`);
+  }
+}
+
+export function expectError(work: () => unknown, message: RegExp): void {
+  try {
+    work();
+  } catch (error) {
+    if (message.test(String(error))) return;
+    throw error;
+  }
+  throw new Error(`no exception ${message} from ${work}`);
+}
+
+/** Returns an object as `t.record` reads it. */
+export function record<T>(fields: Record<string, T>): Record<string, T> {
+  return Object.setPrototypeOf(fields, null);
+}
+
+/** Stores a value, and returns what is read then. */
+export function throughStore(cx: Context, type: unknown, value: unknown): unknown {
+  const stored = item("through", type as Type<unknown>);
+  stored.set(cx, value);
+  const read = stored.get(cx);
+  stored.delete(cx);
+  return read;
+}
+
+export function expectKeptOrAmbiguous(cx: Context, union: unknown, value: unknown): void {
+  try {
+    expect(throughStore(cx, union, value), value, "the value of the union", false);
+  } catch (error) {
+    if (!String(error).includes("no other variant of the union")) throw error;
+  }
+}
+
+/** Checks each way to read a range. */
+export function expectRange<T>(range: Range<T>, expected: T[], what: string): void {
+  expect([...range], expected, what);
+  expect(range.descending().toArray().reverse(), expected, `${what}, backwards,`);
+  let page = range.page(null, 2);
+  const items = [...page.items];
+  while (page.next !== null) {
+    page = range.page(page.next, 2);
+    items.push(...page.items);
+  }
+  expect(items, expected, `${what}, in pages,`);
+}

@@ -1,0 +1,170 @@
+// Behaviour of types and collections that random cases do not reach. Each function is a test.
+
+import { type Context, item, type Json, jobs, map, type Type, t, table } from "quorate";
+import { host } from "quorate/runtime";
+import { BAD } from "quorate/types/mismatch";
+import type { AnyType } from "quorate/types/type";
+import { expect, expectError, record, throughStore } from "./checks.ts";
+
+const read = (type: AnyType, json: string) => type.read(host.fromJson(json));
+const nested = (levels: number) => host.fromJson("[".repeat(levels) + "]".repeat(levels)) as Json;
+
+const Guest = t.object({ customer: t.object({ mail: t.string() }) });
+const Member = t.object({ customer: t.object({ mail: t.string(), account: t.uint() }) });
+const Patch = t.string().nullable().optional();
+
+function notes(cx: Context, count: number, text = "") {
+  const rows = table("notes", t.uint(), t.object({ rank: t.uint(), text: t.string() })).index(
+    "byRank",
+    t.uint(),
+    (note) => note.rank,
+  );
+  for (let id = 0; id < count; id++) rows.set(cx, id, { rank: id, text });
+  return rows;
+}
+
+export const examples: Record<string, (cx: Context) => void> = {
+  "a value that cannot be kept is refused"(cx) {
+    const Optional = t.object({ a: t.u8().optional() });
+    const cases: [AnyType, unknown[], RegExp][] = [
+      [t.number(), [Number.NaN, 1 / 0, 1n], /a finite number/],
+      [t.json(), [Number.NaN, [undefined], Array(1), new Date(0), new Map(), new (class {})()], /wrong type/],
+      [t.json(), ["\ud800", { "\udc00": 1 }], /surrogate/],
+      [t.json(), [5n], /a bigint only beyond/],
+      [t.json(), [10n ** 310n], /too long/],
+      [t.json(), [nested(101), [nested(127)]], /more than 100 levels/],
+      [Optional, [new Map([["a", 1]]), new Date(0), Uint8Array.of(), Promise.resolve({})], /an object/],
+      [Patch, [undefined], /only a field/],
+      [t.array(Patch), [[undefined]], /only a field/],
+      [t.union(t.string(), t.bytes()), [Uint8Array.of(1)], /no other variant/],
+      [t.union(t.int(), t.i64(), t.timestamp()), [5n, 1.5], /no other variant/],
+      [t.union(Guest, Member), [{ customer: { mail: "a", account: -1 } }], /`customer.account`/],
+      [t.union(Guest, Member), [{ customer: { mail: "a", account: 1, tier: 2 } }], /fields of one variant/],
+    ];
+    for (const [type, values, message] of cases) {
+      for (const value of values) expectError(() => throughStore(cx, type, value), message);
+    }
+    expect(host.scan("", "", 0, 1), []);
+  },
+
+  "a union takes the variant that keeps the value"(cx) {
+    const Either = t.union(t.object({ a: t.u8(), b: t.u8().nullable() }), t.object({ a: t.u8() }));
+    const cases: [AnyType, unknown][] = [
+      [Either, { a: 1 }],
+      [t.union(t.timestamp(), t.number()), 5.0004],
+      [t.union(t.int(), t.i64()), 2n ** 60n],
+      [t.union(t.object({ a: t.u8() }), t.record(t.u8())), record({ a: 1, b: 2 })],
+    ];
+    for (const [type, value] of cases) expect(throughStore(cx, type, value), value);
+    const Tagged = t.union(t.object({ kind: t.literal("a") }), t.object({ kind: t.literal("b"), x: t.u8() }));
+    expect(throughStore(cx, Tagged, { kind: "a", x: 1 }), { kind: "a" });
+  },
+
+  "numbers are read as their writer meant them"(cx) {
+    expect(read(t.array(t.number()), `[${2 ** 60},-0,1${"0".repeat(50)}]`), [2 ** 60, -0, 1e50]);
+    expect(read(t.number(), "9007199254740993"), BAD);
+    expect(throughStore(cx, t.json(), [10n ** 300n + 1n, -0, 2 ** 53]), [10n ** 300n + 1n, -0, 2 ** 53]);
+  },
+
+  "a field can be null or absent"() {
+    type Link = { next?: Link | undefined } | null;
+    const Chain = t.recursive<Link>(
+      "Link",
+      (self) => t.object({ next: self.optional() }).nullable() as never,
+    );
+    expect(read(Chain, '{"next":{"next":null}}'), { next: { next: null } });
+    for (const a of [
+      Patch,
+      t.u8().optional().nullable(),
+      t.json().optional(),
+      t.union(t.null()).optional(),
+    ]) {
+      expect([read(t.object({ a }), '{"a":null}'), read(t.object({ a }), "{}")], [{ a: null }, {}]);
+    }
+  },
+
+  "a default is read as a stored value is"() {
+    const given = { list: [1] };
+    const Room = t.object({ admins: t.record(t.array(t.u8())).default(given) });
+    given.list.push(2);
+    (read(Room, "{}") as { admins: typeof given }).admins.list.push(3);
+    expect(read(Room, "{}"), { admins: record({ list: [1] }) });
+  },
+
+  "the deepest value fits into a page"(cx) {
+    const Deep: Type<Json> = t.recursive<Json>("Deep", (self) => t.union(t.u8(), t.array(self.nullable())));
+    for (const type of [t.json(), Deep]) {
+      const deep = map("deep", t.u8(), type);
+      deep.set(cx, 1, nested(100));
+      const json = host.toJson(t.page(type).write(deep.values(cx).page(null, 1)));
+      expect(json, `{"items":[${host.toJson(nested(100))}],"next":null}`);
+    }
+  },
+
+  "bytes can fill a value"(cx) {
+    const picture = item("picture", t.bytes());
+    picture.set(cx, new Uint8Array(786_000).fill(7));
+    expect([picture.get(cx)?.length, picture.get(cx)?.at(-1)], [786_000, 7]);
+    for (const text of ['"AA"', '"AB=="', '"A A=="', '"A?=="']) expect(read(t.bytes(), text), BAD);
+  },
+
+  "a setting that is undefined leaves that of the jobs"(cx) {
+    const payouts = jobs("payouts", t.null(), { capability: "bank=v1", attempts: 1, leaseSeconds: 9 });
+    const unset = { capability: undefined, attempts: undefined, leaseSeconds: undefined };
+    const job = payouts.get(cx, payouts.submit(cx, null, unset));
+    expect([job?.capability, job?.attemptsLeft, job?.leaseSeconds], ["bank=v1", 1, 9]);
+  },
+
+  "a deletion that fails half way has deleted nothing"(cx) {
+    const rows = notes(cx, 3);
+    map("notes", t.uint(), t.null()).set(cx, 2, null);
+    const before = host.scan("", "", 0, 99);
+    expectError(() => rows.deleteRange(cx, {}, 9), /malformed state/);
+    expect(host.scan("", "", 0, 99), before);
+  },
+
+  "an async callback is refused"(cx) {
+    const rows = notes(cx, 1);
+    const always = (async () => true) as never;
+    expectError(() => rows.values(cx).filter(always).first(), /remove `async`/);
+    expectError(() => rows.update(cx, 0, always), /remove `async`/);
+    expectError(() => rows.index("byAsync", t.boolean(), always).delete(cx, 0), /remove `async`/);
+  },
+
+  "a loop meets a row once, although it moves the row ahead"(cx) {
+    const rows = notes(cx, 3);
+    const raise = (id: number) => rows.update(cx, id, (note) => ({ ...note, rank: note.rank + 10 }));
+    for (const id of rows.byRank.keys(cx)) raise(id);
+    rows.byRank.keys(cx).map(raise).toArray();
+    rows.byRank.keys(cx).map(raise).page(null, 99);
+    expect(
+      rows
+        .values(cx)
+        .map((note) => note.rank)
+        .toArray(),
+      [30, 31, 32],
+    );
+  },
+
+  "a cursor is that of the last item, however much a filter skips"(cx) {
+    const rows = notes(cx, 200, "x".repeat(2000));
+    const among = (...ranks: number[]) =>
+      rows.byRank
+        .values(cx)
+        .filter((note) => ranks.includes(note.rank))
+        .map((note) => note.rank);
+    const afterFirst = rows.byRank.keys(cx).page(null, 1).next;
+    expect(among().page(null, 5), { items: [], next: null });
+    expect(among(0).page(null, 1), { items: [0], next: null });
+    expect(among(0, 199).page(null, 1), { items: [0], next: afterFirst });
+    expect(among(0, 199).page(afterFirst, 1), { items: [199], next: null });
+  },
+
+  "a page that would skip too much ends at its last item, or fails"(cx) {
+    const texts = map("texts", t.u8(), t.string());
+    for (let id = 0; id < 20; id++) texts.set(cx, id, id === 0 ? "" : "x".repeat(1 << 18));
+    const empty = texts.values(cx).filter((text) => text === "");
+    expect(empty.page(null, 5), { items: [""], next: "00" });
+    expectError(() => empty.page("00", 5), /the filter of a page of texts skips too many rows/);
+  },
+};

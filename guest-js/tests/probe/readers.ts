@@ -1,0 +1,73 @@
+// The checks of the fuzz targets `js_json` and `js_shapes`.
+
+import { t } from "quorate";
+import { type Bytes, host } from "quorate/runtime";
+import { BAD } from "quorate/types/mismatch";
+import type { AnyType } from "quorate/types/type";
+import { expect } from "./checks.ts";
+
+function parsed(bytes: Bytes): unknown {
+  try {
+    return host.fromJson(bytes);
+  } catch (error) {
+    if (error instanceof SyntaxError) return BAD;
+    throw error;
+  }
+}
+
+/** Returns the JSON as the runtime writes it again, or null if the runtime refuses it. */
+export function rewritten(bytes: Bytes): string | null {
+  const json = parsed(bytes);
+  return json === BAD ? null : host.fromUtf8(host.toJson(json));
+}
+
+const Line = t.object({
+  id: t.u64(),
+  name: t.string().alias("title"),
+  note: t.string().optional(),
+  count: t.u8().default(1),
+  owner: t.uuid().nullable().optional(),
+});
+
+/** The corpus depends on this order, so add types at the end. */
+const TYPES: AnyType[] = [
+  t.string(),
+  t.boolean(),
+  t.null(),
+  t.int(),
+  t.uint({ min: 1, max: 99 }),
+  t.i8(),
+  t.u32(),
+  t.i64(),
+  t.u64(),
+  t.number(),
+  t.timestamp(),
+  t.uuid(),
+  t.enum("a", "é", ""),
+  t.tuple(t.string(), t.tuple(t.i16(), t.boolean()), t.uuid()),
+  t.array(t.array(t.number().nullable())),
+  Line,
+  t.object({ 1: t.u8(), lines: t.array(Line).default([]), constructor: t.boolean().nullable() }),
+  t.union(t.null(), t.literal("a"), t.object({ a: t.u8() }), t.object({ b: t.string() })),
+  t.union(t.object({ kind: t.literal("a"), x: t.u8() }), t.object({ x: t.string(), kind: t.literal("b") })),
+];
+
+/** Reads bytes as a value and as a key. The runtime may give up, but otherwise must agree with the library. */
+export function compareShapes(choice: number, bytes: Bytes): void {
+  const { read, write, shape, key } = TYPES[choice % TYPES.length] as AnyType;
+  const json = parsed(bytes);
+  const value = json === BAD ? BAD : read(json);
+  expect(host.fromJsonAs(shape, bytes, value), value);
+  if (value !== BAD) {
+    const written = host.toJson(write(value));
+    expect(host.toJsonAs(shape, value, "") ?? written, written, "the JSON");
+    expect(read(host.fromJson(written)), value, "the written value");
+  }
+  if (!key) return;
+  const reader = { bytes, at: 0 };
+  const start = key.decode(reader);
+  const decoded = reader.at === bytes.length ? start : BAD;
+  expect(host.fromKeyAs(shape, bytes, 0) ?? decoded, decoded, "the key");
+  if (decoded !== BAD)
+    expect(host.toKeyAs(shape, decoded, "") ?? key.encode(decoded), bytes, "the encoded key");
+}

@@ -1,0 +1,71 @@
+//! Checks the two readers of the runtime of modules in TypeScript, `json.c` and `shapes.c`. They run as
+//! WebAssembly in the simulator, so a fuzzer is guided only by the paths that serde_json takes.
+
+use std::path::Path;
+use std::sync::{LazyLock, Mutex};
+
+use serde_json::{Value, json};
+
+use crate::Probe;
+
+/// Runs a check for a fuzz target. It needs `npm install` in `guest-js/`.
+pub fn with_probe(check: fn(&mut Probe, &[u8]), input: &[u8]) {
+    static PROBE: LazyLock<Mutex<Probe>> = LazyLock::new(|| {
+        let packages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guest-js/node_modules");
+        Mutex::new(Probe::start(&packages).expect("the module starts"))
+    });
+    check(&mut PROBE.lock().expect("no check has failed"), input);
+}
+
+/// Checks that the runtime accepts the same JSON as serde_json, and reads the same value.
+pub fn json(probe: &mut Probe, input: &[u8]) {
+    // serde_json gives a meaning of its own to names that begin like this.
+    if String::from_utf8_lossy(input).contains("serde_json::") {
+        return;
+    }
+    let rewritten = run(probe, &format!("return rewritten({})", byte_string(input)));
+    let actual: Option<Value> =
+        rewritten.as_str().map(|json| serde_json::from_str(json).expect("valid JSON"));
+    let expected: Option<Value> = serde_json::from_slice(input).ok();
+    match (&actual, &expected) {
+        (Some(actual), Some(expected)) => assert!(is_same(actual, expected), "{actual} {expected}"),
+        _ => assert_eq!(actual, expected),
+    }
+}
+
+/// Checks that the runtime reads values and keys as the library does. The first byte selects the type.
+pub fn shapes(probe: &mut Probe, input: &[u8]) {
+    let Some((choice, bytes)) = input.split_first() else { return };
+    run(probe, &format!("compareShapes({choice}, {})", byte_string(bytes)));
+    if serde_json::from_slice::<Value>(bytes).is_ok() {
+        let payload = String::from_utf8_lossy(bytes);
+        let answer = probe.step(json!({ "step": "query", "payload": payload }));
+        assert!(answer.get("ok").or_else(|| answer.get("error")).is_some(), "{answer}");
+    }
+}
+
+fn run(probe: &mut Probe, program: &str) -> Value {
+    probe.run(program).unwrap_or_else(|answer| panic!("{answer}"))
+}
+
+/// Returns a string of JavaScript with one character for each byte.
+fn byte_string(bytes: &[u8]) -> Value {
+    bytes.iter().copied().map(char::from).collect::<String>().into()
+}
+
+/// JavaScript does not tell `1.0` from `1`.
+fn is_same(one: &Value, other: &Value) -> bool {
+    match (one, other) {
+        (Value::Number(one), Value::Number(other)) if one.is_f64() || other.is_f64() => {
+            one.as_f64() == other.as_f64()
+        }
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() == other.len()
+                && one.iter().zip(other).all(|(one, other)| is_same(one, other))
+        }
+        (Value::Object(one), Value::Object(other)) => {
+            one.keys().eq(other.keys()) && one.iter().all(|(name, one)| is_same(one, &other[name]))
+        }
+        _ => one == other,
+    }
+}

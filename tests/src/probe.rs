@@ -1,0 +1,84 @@
+//! A module in TypeScript that runs programs, in the simulator of the CLI. Its source is in
+//! `guest-js/tests/probe/`.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::{Profile, quorate_binary};
+
+/// The running simulator. It ends when this is dropped.
+#[derive(Debug)]
+pub struct Probe {
+    simulator: Child,
+    steps: ChildStdin,
+    answers: BufReader<ChildStdout>,
+    _project: TempDir,
+}
+
+impl Probe {
+    /// Builds and starts the module. `node_modules` has the packages of `guest-js/package.json`.
+    ///
+    /// The CLI keeps the compiled QuickJS in the user's cache, so only the first start is slow.
+    pub fn start(node_modules: &Path) -> Result<Self> {
+        let (project, binary) = (TempDir::new()?, quorate_binary(Profile::current())?);
+        let quorate = |arguments: &str| {
+            let mut quorate = Command::new(&binary);
+            quorate.current_dir(&project).args(arguments.split(' '));
+            quorate
+        };
+        succeed(quorate("new . --language ts --name probe"))?;
+        fs::remove_dir_all(project.path().join("tests"))?;
+        symlink(node_modules, project.path().join("node_modules"))?;
+        let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guest-js/tests/probe");
+        for source in fs::read_dir(sources)? {
+            let source = source?;
+            fs::copy(source.path(), project.path().join("src").join(source.file_name()))?;
+        }
+        succeed(quorate("module build"))?;
+
+        let mut run = quorate("module run target/probe.wasm --interactive");
+        let mut simulator = run.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let steps = simulator.stdin.take().context("no standard input")?;
+        let answers = BufReader::new(simulator.stdout.take().context("no standard output")?);
+        let mut probe = Self { simulator, steps, answers, _project: project };
+        let started = probe.step(json!({ "step": "start" }));
+        ensure!(started.get("ok").is_some(), "the module does not start: {started}");
+        Ok(probe)
+    }
+
+    /// Runs the body of a function on empty data. Returns its result, or the whole answer after a failure.
+    pub fn run(&mut self, program: &str) -> Result<Value, Value> {
+        let payload = json!({ "run": program }).to_string();
+        let answer = self.step(json!({ "step": "call", "payload": payload }));
+        answer["ok"].as_str().and_then(|json| serde_json::from_str(json).ok()).ok_or(answer)
+    }
+
+    /// Sends a step of `quorate module run --interactive`, and returns the answer.
+    pub fn step(&mut self, mut step: Value) -> Value {
+        step["sim"] = 0.into();
+        self.steps.write_all(format!("{step}\n").as_bytes()).expect("the simulator runs");
+        let mut answer = String::new();
+        self.answers.read_line(&mut answer).expect("the simulator runs");
+        serde_json::from_str(&answer).expect("the simulator answers")
+    }
+}
+
+impl Drop for Probe {
+    fn drop(&mut self) {
+        let _ = self.simulator.kill();
+        let _ = self.simulator.wait();
+    }
+}
+
+fn succeed(mut command: Command) -> Result<()> {
+    let output = command.output()?;
+    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
