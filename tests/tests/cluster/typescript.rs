@@ -2,6 +2,7 @@
 //! module, the probe, and share its compiled code.
 
 mod clusters;
+mod packages;
 pub(crate) mod project;
 mod tools;
 mod values;
@@ -40,6 +41,18 @@ fn runtime_passes_its_tests() {
         let tests = guest_js().join("runtime/runtime.test.mjs");
         succeeded(std::process::Command::new("node").arg("--test").arg(tests));
     }
+}
+
+#[test]
+fn build_passes_its_tests() {
+    let Some(copy) = Project::copy_of_guest_js() else { return };
+    succeeded(copy.command("node").args(["--test", "runtime/build.test.mjs"]));
+}
+
+#[test]
+fn vendored_globals_are_made_from_the_pinned_packages() {
+    let Some(copy) = Project::copy_of_guest_js() else { return };
+    succeeded(copy.command("node").args(["runtime/vendor.mjs", "--check"]));
 }
 
 #[test]

@@ -51,9 +51,13 @@ pub(crate) struct Project {
 }
 
 impl Project {
+    pub(super) fn empty() -> Self {
+        Self { directory: tempfile::tempdir().unwrap() }
+    }
+
     /// Runs `quorate new`. The module is called `counter`.
     pub(super) fn without_packages(template: &str) -> Self {
-        let project = Self { directory: tempfile::tempdir().unwrap() };
+        let project = Self::empty();
         let new = ["new", ".", "--language", "ts", "--name", "counter", "--template", template];
         succeeded(&mut project.quorate(&new));
         project
@@ -64,7 +68,7 @@ impl Project {
     }
 
     pub(super) fn copy_of_guest_js() -> Option<Self> {
-        let project = Self { directory: tempfile::tempdir().unwrap() };
+        let project = Self::empty();
         let entries = fs::read_dir(guest_js()).unwrap().map(|entry| entry.unwrap().path());
         let sources = entries.filter(|it| !it.ends_with("node_modules") && !it.ends_with("target"));
         succeeded(Command::new("cp").arg("-R").args(sources).arg(project.directory.path()));
@@ -85,6 +89,11 @@ impl Project {
 
     pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.directory.path().join(file)
+    }
+
+    pub(super) fn write(&self, file: &str, text: &str) {
+        fs::create_dir_all(self.path(file).parent().unwrap()).unwrap();
+        fs::write(self.path(file), text).unwrap();
     }
 
     /// Replaces the module. Removes the tests, which would have type errors.

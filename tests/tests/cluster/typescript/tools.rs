@@ -52,6 +52,16 @@ fn failed_build_names_its_cause() {
 }
 
 #[test]
+fn too_large_module_names_its_largest_inputs() {
+    let Some(project) = Project::counter() else { return };
+    project.write("src/words.js", &format!("globalThis.words = '{}';", "word ".repeat(2 << 20)));
+    project.set_module(&format!("{ECHO}import \"./words.js\";"));
+    let (code, text) = run(&mut project.quorate(&["module", "build"]));
+    let expected = "are allowed; the largest inputs are src/words.js (10241 KiB), sdk/";
+    assert!(code == Some(6) && text.contains(expected), "{text}");
+}
+
+#[test]
 fn missing_tool_or_template_is_named() {
     let project = Project::without_packages("counter");
     let (_, text) = run(project.quorate(&["module", "build"]).env("PATH", "/nowhere"));

@@ -1,0 +1,150 @@
+//! Projects with real packages, and in real workspaces.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::guest_js;
+use super::project::{Project, node_modules, succeeded};
+use crate::interop::environment::Environment;
+
+/// These share one module, and the other packages a second one.
+const TOGETHER: [&str; 7] =
+    ["date-fns", "decimal.js", "immer", "lodash", "moment-timezone", "uuid", "zod"];
+
+/// Compares each command with the same call in Node.js, which loads the package without the build.
+const COMPARISON: &str = r#"import assert from "node:assert/strict";
+import { test } from "node:test";
+import { simulate } from "quorate/test";
+import first from "../src/module.ts";
+import second from "./modules/second.ts";
+
+for (const [module, options] of [[first, {}], [second, { module: "second" }]]) {
+  for (const name of Object.keys(module.commands)) {
+    test(name, async () => {
+      const inNode = await import(`${process.cwd()}/calls/${name}.mjs`);
+      const sim = await simulate(module, options);
+      assert.equal(await sim.call[name](), inNode.default());
+      console.log(`fuel of ${name}: ${sim.fuel}`);
+    });
+  }
+}
+"#;
+
+fn module_with(calls: &[String], root: &str) -> String {
+    let mut imports = "import { command, defineModule, t } from 'quorate';\n".to_owned();
+    let mut commands = String::new();
+    for call in calls {
+        imports += &format!("// @ts-ignore\nimport {call} from '{root}/calls/{call}.mjs';\n");
+        commands += &format!("{call}: command({{ returns: t.string(), handler: {call} }}),\n");
+    }
+    format!("{imports}export default defineModule({{ commands: {{ {commands} }} }});")
+}
+
+#[test]
+#[ignore = "soak"]
+fn most_used_packages_fit_and_answer_as_in_node() {
+    if node_modules().is_none() {
+        return;
+    }
+    let project = Project::without_packages("counter");
+    project.set_module("");
+    let list = fs::read(guest_js().join("tests/packages.json")).unwrap();
+    let list: Vec<Value> = serde_json::from_slice(&list).unwrap();
+    let mut npm = project.command("npm");
+    npm.args(["install", "--ignore-scripts", "--no-audit", "--no-fund"]);
+    let (mut first, mut second) = (Vec::new(), Vec::new());
+    for entry in &list {
+        let [package, imports, code] =
+            ["package", "imports", "call"].map(|field| entry[field].as_str().unwrap());
+        npm.arg(package);
+        let name = package.rsplit_once('@').unwrap().0;
+        let call = name.replace(|it: char| !it.is_ascii_alphabetic(), "");
+        let code = format!("{imports}\nexport default () => JSON.stringify({code});");
+        project.write(&format!("calls/{call}.mjs"), &code);
+        let alone = module_with(std::slice::from_ref(&call), "../..");
+        project.write(&format!("tests/modules/{call}.ts"), &alone);
+        if TOGETHER.contains(&name) { &mut first } else { &mut second }.push(call);
+    }
+    project.write("src/module.ts", &module_with(&first, ".."));
+    project.write("tests/modules/second.ts", &module_with(&second, "../.."));
+    project.write("tests/packages.test.js", COMPARISON);
+    succeeded(&mut npm);
+
+    let mut test = project.quorate(&["module", "test", "--", "--test-reporter=tap"]);
+    let text = succeeded(test.env("TZ", "UTC"));
+    assert!(text.contains("# pass 20\n"), "{text}");
+    let bytes = |file: &str| fs::metadata(project.path(file)).unwrap().len();
+    for call in first.iter().chain(&second) {
+        let fuel = text.lines().find(|line| line.contains(&format!("fuel of {call}:"))).unwrap();
+        println!("{call}: {} bytes {fuel}", bytes(&format!("target/tests/{call}.wasm")));
+    }
+    println!("{first:?}: {} bytes", bytes("target/counter.wasm"));
+    println!("{second:?}: {} bytes", bytes("target/tests/second.wasm"));
+}
+
+/// Tests a project that imports a package of its workspace. That package is in TypeScript, and
+/// imports the library and a package of its own.
+fn test_in_workspace(manager: &Path, shared_version: &str) {
+    let workspace = Project::empty();
+    workspace.write("package.json", r#"{"private":true,"workspaces":["packages/*"]}"#);
+    workspace.write("pnpm-workspace.yaml", "packages: ['packages/*']");
+    succeeded(&mut workspace.quorate(&["new", "packages/app", "--language", "ts"]));
+
+    let manifest = fs::read(workspace.path("packages/app/package.json")).unwrap();
+    let mut manifest: Value = serde_json::from_slice(&manifest).unwrap();
+    manifest["name"] = json!("@shop/app");
+    manifest["dependencies"] = json!({ "@shop/shared": shared_version });
+    workspace.write("packages/app/package.json", &manifest.to_string());
+    let shared = json!({
+        "name": "@shop/shared", "version": "1.0.0", "type": "module", "exports": "./index.ts",
+        "dependencies": { "decimal.js": "10.6.0" },
+    });
+    workspace.write("packages/shared/package.json", &shared.to_string());
+    workspace.write(
+        "packages/shared/index.ts",
+        "import Decimal from 'decimal.js';
+        import { t } from 'quorate';
+        export enum Rate { Normal = '1.1' }
+        export const Price = t.string();
+        export const withTax = (price: string) => new Decimal(price).times(Rate.Normal).toString();",
+    );
+    workspace.write(
+        "packages/app/src/module.ts",
+        "import { Price, withTax } from '@shop/shared';
+        import { command, defineModule } from 'quorate';
+        const gross = command({ args: Price, returns: Price, handler: (_, net) => withTax(net) });
+        export default defineModule({ commands: { gross } });",
+    );
+    workspace.write(
+        "packages/app/tests/counter.test.ts",
+        "import assert from 'node:assert/strict';
+        import { test } from 'node:test';
+        import { Rate } from '@shop/shared';
+        import { simulate } from 'quorate/test';
+        import app from '../src/module.ts';
+        test('tax', async () => assert.equal(await (await simulate(app)).call.gross('1'), Rate.Normal));",
+    );
+    succeeded(workspace.command(manager).args(["install", "--ignore-scripts"]));
+    let test = ["module", "test", "packages/app", "--", "--test-reporter=tap"];
+    let text = succeeded(&mut workspace.quorate(&test));
+    assert!(text.contains("# pass 1\n"), "{text}");
+    assert!(workspace.path("packages/app/target/app.wasm").exists());
+}
+
+#[test]
+#[ignore = "soak"]
+fn project_works_in_a_workspace_of_npm() {
+    if node_modules().is_some() {
+        test_in_workspace(Path::new("npm"), "*");
+    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn project_works_in_a_workspace_of_pnpm() {
+    let install = || Environment::node_with("node-pnpm-10", "require.resolve('pnpm')", "pnpm@10");
+    let Some(pnpm) = Environment::install(install, "pnpm") else { return };
+    test_in_workspace(&pnpm.file("node_modules/.bin/pnpm"), "workspace:*");
+}
