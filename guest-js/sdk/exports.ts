@@ -11,6 +11,7 @@ import { describeIndexes, prepare } from "./store/activation.ts";
 import { checkData } from "./store/check.ts";
 import { type Migration, runStep } from "./store/migration.ts";
 import * as sessions from "./store/sessions.ts";
+import { describeTypes, rewriteValues, showKey } from "./store/stored.ts";
 import { fireTimer } from "./store/timers.ts";
 
 const SESSION_ENDS: SessionEnd[] = ["other", "expired", "closed-by-client", "closed-by-module", "too-slow"];
@@ -26,6 +27,9 @@ const Tag = {
   sessionExists: 12,
   sessionGone: 13,
   describe: 15,
+  describeTypes: 16,
+  rewriteValues: 17,
+  showKey: 18,
 } as const;
 
 /** Reads the fields of the input in order. */
@@ -128,6 +132,12 @@ function event(module: Module, cx: Context, tag: number, input: Input): Bytes {
       return sessions.adopt(cx, id, input.capabilities(), created);
     case Tag.sessionGone:
       return sessions.forget(cx, id);
+    case Tag.describeTypes:
+      return describeTypes(module.dropped);
+    case Tag.rewriteValues:
+      return rewriteValues(input.integer(4), input.rest());
+    case Tag.showKey:
+      return showKey(input.integer(4), input.rest());
     default:
       // Newer nodes may report other events.
       return "";

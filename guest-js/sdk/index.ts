@@ -10,7 +10,7 @@ export { type Item, item, type Sequence, sequence } from "./store/item.ts";
 export type { Job, JobState, JobTotals } from "./store/job.ts";
 export { type Jobs, jobs } from "./store/jobs.ts";
 export { map, type StoredMap } from "./store/map.ts";
-export type { MigrationStep } from "./store/migration.ts";
+export { deleteCollection, type MigrationStep } from "./store/migration.ts";
 export type { Bounds, Range } from "./store/range.ts";
 export { type StoredSet, set } from "./store/set.ts";
 export { type Table, table } from "./store/table.ts";

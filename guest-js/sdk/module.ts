@@ -23,6 +23,8 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
   migrateFrom?: Record<number, Migration>;
   /** Converts the present data back to each of these state versions, for a rollback. */
   migrateDownTo?: Record<number, Migration>;
+  /** Collections, timers and fields of another version whose data this module gives up: `"cards.remark"`. */
+  dropped?: string[];
   /** Runs when a cluster installs the module, but not at an upgrade. */
   init?: (cx: Context, argument: string) => Ignored;
   /** Runs when a client opens a session. A refusal rejects the session. */

@@ -3,16 +3,18 @@
 import type { ErrorClass } from "./errors.ts";
 import type { Requests } from "./requests.ts";
 import type { Collection } from "./store/collection.ts";
+import type { Stored } from "./store/stored.ts";
 import type { Timers } from "./store/timers.ts";
 
 interface Registry {
   collections: Collection[];
   timers: Timers<unknown>[];
+  stored: Stored[];
   errors: ErrorClass[];
   requests: Requests<unknown>[];
 }
 
-export const registry: Registry = { collections: [], timers: [], errors: [], requests: [] };
+export const registry: Registry = { collections: [], timers: [], stored: [], errors: [], requests: [] };
 
 export const phase = { current: "loading" as "loading" | "running" | "migrating" };
 

@@ -34,15 +34,15 @@ export function start(module: Module, { name, version }: { name: string; version
 }
 
 function checkDeclarations(): void {
-  const { collections, timers, errors, requests } = registry;
+  const { collections, stored, errors, requests } = registry;
   const indexes = collections.flatMap((collection) => collection.indexes);
-  const withTimers = collections.filter((collection) => collection.sessionsPrefix !== undefined);
+  const withTimers = stored.filter(({ kind }) => kind === "timers" || kind === "jobs");
   checkDistinct(
     [...collections, ...indexes].map((it) => it.name),
     "collections or indexes have the name",
   );
   checkDistinct(
-    [...timers, ...withTimers].map((it) => it.name),
+    withTimers.map((it) => it.name),
     "timers or jobs have the name",
   );
   checkDistinct(

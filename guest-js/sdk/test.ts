@@ -31,6 +31,11 @@ export interface ModuleOptions {
   argument?: string;
 }
 
+export interface UpgradeOptions extends ModuleOptions {
+  /** Places whose data this and later upgrades may lose or reinterpret, as with `--accept cards.remark`. */
+  accept?: string[];
+}
+
 export interface SimulationOptions extends ModuleOptions {
   /** Decides the random numbers and the ids of sessions. */
   seed?: number;
@@ -196,9 +201,9 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
   /** Deploys another version, or rolls back: migrates the data, repairs the indexes, and checks all values. */
   async upgrade<D extends Commands, R extends Queries>(
     module: Module<D, R>,
-    options: ModuleOptions = {},
+    options: UpgradeOptions = {},
   ): Promise<Simulation<D, R>> {
-    await this.step({ step: "upgrade", module: pathOf(options), argument: options.argument });
+    await this.step({ ...options, step: "upgrade", module: pathOf(options) });
     return new Simulation(module, this.cluster, {});
   }
 

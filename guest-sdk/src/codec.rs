@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::{Error, Result};
+use crate::store::value_type;
 
 /// Error of [`Codec::decode`]: the bytes are not an encoded value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +73,12 @@ pub trait Codec<T> {
     /// # Errors
     /// [`Malformed`] if `bytes` are not exactly one encoded value.
     fn decode(bytes: &[u8]) -> Result<T, Malformed>;
+
+    /// Returns the name of the codec and the description of `T`, for the check before a deployment.
+    #[doc(hidden)]
+    fn __describe() -> Option<(&'static str, String)> {
+        None
+    }
 }
 
 /// Name of a codec in the module's manifest.
@@ -106,6 +113,10 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn decode(bytes: &[u8]) -> Result<T, Malformed> {
         from_json(bytes)
+    }
+
+    fn __describe() -> Option<(&'static str, String)> {
+        Some((Self::NAME, value_type::describe::<T>(true)))
     }
 }
 
@@ -198,6 +209,10 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
             Ok((_, rest)) => Err(Malformed::new(format!("{} bytes too many", rest.len()))),
             Err(error) => Err(Malformed::new(error.to_string())),
         }
+    }
+
+    fn __describe() -> Option<(&'static str, String)> {
+        Some((Self::NAME, value_type::describe::<T>(false)))
     }
 }
 

@@ -9,7 +9,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::module::{Module, Timer};
-use crate::store::{activation, collection, conversion};
+use crate::store::{activation, collection, conversion, stored};
 use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
 
@@ -139,6 +139,15 @@ fn operation<M: Module>(
         }
         (Export::Apply, Call::SessionGone, Some(session)) => {
             return activation::session_gone(cx, session);
+        }
+        (Export::Apply, Call::DescribeTypes, _) => {
+            return Ok(Returned::Response(stored::describe::<M>()));
+        }
+        (Export::Apply, Call::RewriteValues { position, values }, _) => {
+            return Ok(Returned::Response(stored::rewrite_values::<M>(position, &values)));
+        }
+        (Export::Apply, Call::ShowKey { position, key }, _) => {
+            return Ok(Returned::Response(stored::show_key::<M>(position, key)));
         }
         (Export::Prepare, Call::Describe, _) => return Ok(activation::describe::<M>()),
         (Export::Prepare, Call::Prepare { description, cursor }, _) => {

@@ -114,6 +114,7 @@ pub use uuid::Uuid;
 /// | option | meaning |
 /// |---|---|
 /// | `collections(A, B)` | all collections, except indexes and timers |
+/// | `dropped("drafts", "cards.remark")` | see [`Module::DROPPED`] |
 /// | `error = BankError` | the enum with [`#[derive(ModuleError)]`](ModuleError) |
 /// | `request = Job<Mail>` | the type of requests to clients |
 /// | `state_version = 2` | see [`Module::STATE_VERSION`]; 1 by default |

@@ -65,6 +65,9 @@ pub trait Module: Sized + 'static {
     /// [`Module::session_created`] they already know the session, and in [`Module::session_expired`] they
     /// still do.
     const COLLECTIONS: Collections<Self> = &[];
+    /// Collections, timers and fields of another version whose data this module gives up: `"drafts"`,
+    /// `"cards.remark"`. A deployment refuses to lose any others.
+    const DROPPED: &'static [&'static str] = &[];
     /// The tables of [`#[module]`](macro@crate::module).
     #[doc(hidden)]
     const __DEFINITION: Option<crate::functions::Definition> = None;

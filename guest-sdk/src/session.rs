@@ -122,11 +122,15 @@ pub enum SessionEnd {
 ///
 /// All nodes see the same time for a log entry, and it increases from entry to entry. It follows
 /// the clock of the leader, but do not use it for precise measurements.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Timestamp(u64);
+
+impl<'de> Deserialize<'de> for Timestamp {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        crate::store::value_type::meaning("timestamp", u64::deserialize(deserializer)).map(Self)
+    }
+}
 
 impl Timestamp {
     /// Creates a timestamp from microseconds since the Unix epoch.

@@ -21,9 +21,11 @@ mod sequence;
 mod session_map;
 mod sessions;
 mod set;
+pub(crate) mod stored;
 mod table;
 mod timers;
 mod topics;
+pub(crate) mod value_type;
 
 pub use collection::{Collection, Collections};
 pub use index::{Index, Rows, TableIndex};

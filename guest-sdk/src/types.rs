@@ -10,6 +10,7 @@ pub(crate) mod bytes {
     use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+    use crate::store::value_type::meaning;
     use crate::store::{EncodeKey, Key};
 
     /// Bytes that are a base64 string in JSON, where a `Vec<u8>` is a list of numbers.
@@ -45,7 +46,7 @@ pub(crate) mod bytes {
             if !deserializer.is_human_readable() {
                 return Vec::deserialize(deserializer).map(Self);
             }
-            let bytes = STANDARD.decode(String::deserialize(deserializer)?);
+            let bytes = STANDARD.decode(meaning("bytes", String::deserialize(deserializer))?);
             bytes.map(Self).map_err(|error| de::Error::custom(format!("not base64: {error}")))
         }
     }
@@ -82,6 +83,7 @@ mod dates {
     use chrono::{DateTime, Datelike, NaiveDate, Utc};
 
     use crate::session::Timestamp;
+    use crate::store::stored::key_field;
     use crate::store::{EncodeKey, Key};
 
     /// A time after the last `DateTime` becomes the last one.
@@ -107,7 +109,7 @@ mod dates {
 
     impl Key for NaiveDate {
         fn decode(encoded: &mut &[u8]) -> Option<Self> {
-            Self::from_num_days_from_ce_opt(i32::decode(encoded)?)
+            key_field("date", || Self::from_num_days_from_ce_opt(i32::decode(encoded)?))
         }
     }
 
@@ -119,8 +121,10 @@ mod dates {
 
     impl Key for DateTime<Utc> {
         fn decode(encoded: &mut &[u8]) -> Option<Self> {
-            let (seconds, nanos) = Key::decode(encoded)?;
-            Self::from_timestamp(seconds, nanos)
+            key_field("date-time", || {
+                let (seconds, nanos) = Key::decode(encoded)?;
+                Self::from_timestamp(seconds, nanos)
+            })
         }
     }
 }

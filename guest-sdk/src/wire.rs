@@ -57,6 +57,16 @@ pub(crate) enum Call<'a> {
         capabilities: Capabilities,
     },
     SessionGone,
+    DescribeTypes,
+    /// `position` counts the collections of the description.
+    RewriteValues {
+        position: u32,
+        values: Vec<&'a [u8]>,
+    },
+    ShowKey {
+        position: u32,
+        key: &'a [u8],
+    },
     /// A call that only newer hosts make.
     Unknown,
 }
@@ -161,6 +171,12 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         13 => Call::SessionGone,
         14 => Call::CheckData { start: reader.rest(), is_prepared: false },
         15 => Call::Describe,
+        16 => Call::DescribeTypes,
+        17 => Call::RewriteValues {
+            position: reader.u32()?,
+            values: std::iter::from_fn(|| reader.bytes()).collect(),
+        },
+        18 => Call::ShowKey { position: reader.u32()?, key: reader.rest() },
         _ => Call::Unknown,
     };
     Some((header, call))

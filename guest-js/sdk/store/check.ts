@@ -1,11 +1,11 @@
 // Decodes all stored data before a deployment (docs/module-abi.md, "Check of the data").
 
-import { percentEncoded } from "../bytes.ts";
 import { Refusal, refusalOf } from "../errors.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES } from "./budget.ts";
 import { after } from "./store.ts";
+import { rowText } from "./stored.ts";
 
 const ENTRIES_MAX = 1000;
 /** The name of an unknown collection is cut to this length. */
@@ -33,8 +33,8 @@ export function checkData(start: Bytes, isPrepared: boolean): Bytes {
     if (!owner || (!isPrepared && name !== owner.name)) continue;
     const refusal = refusalOf(() => owner.checkEntry(key, value));
     if (refusal) {
-      const encoded = percentEncoded(key.slice(name.length + 1));
-      throw new Refusal(refusal.code, refusal.message + (encoded && `, at the key "${encoded}"`));
+      const row = rowText(name, key);
+      throw new Refusal(refusal.code, refusal.message + (row && `, at the key ${row}`));
     }
     if (isPrepared) owner.checkIndexes?.(key, value, budget);
     decoded++;

@@ -8,15 +8,17 @@ import { integer } from "../types/numbers.ts";
 import { nothing } from "../types/scalars.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import { declareCollection, keysOf, prefixOf, type Values, valuesOf } from "./collection.ts";
-import { convert } from "./migration.ts";
+import { convert, rename } from "./migration.ts";
 import { put, remove } from "./store.ts";
+import { declareStored } from "./stored.ts";
 
 export class Item<V> {
   readonly name: string;
   private readonly key: Bytes;
   private readonly values: Values<V>;
 
-  constructor(name: string, type: AnyType<V>) {
+  constructor(name: string, type: AnyType<V>, kind: "item" | "sequence" = "item") {
+    declareStored({ name, kind, key: nothing, value: type });
     const keys = keysOf(name, nothing);
     this.name = name;
     this.key = keys.prefix;
@@ -52,6 +54,11 @@ export class Item<V> {
     };
     convert(this.name, [pass]);
   }
+
+  /** In a migration: takes the value of the item that another version called `oldName`. */
+  renameFrom(_cx: Context, oldName: string): void {
+    rename(oldName, this.name);
+  }
 }
 
 /** Declares a single stored value. */
@@ -71,7 +78,7 @@ export class Sequence<N extends number | bigint> {
     const zero = type.read(0);
     if (zero === BAD) throw new TypeError(`the type of the sequence ${name} must allow 0`);
     this.type = type;
-    this.item = new Item(name, type);
+    this.item = new Item(name, type, "sequence");
     this.key = prefixOf(name);
     this.values = valuesOf(name, type);
     this.zero = zero;
@@ -95,6 +102,11 @@ export class Sequence<N extends number | bigint> {
   /** For `init` or a migration, if the numbers up to `last` are in use already. */
   continueAfter(cx: Context, last: N): void {
     this.item.set(cx, last);
+  }
+
+  /** In a migration: continues the sequence that another version called `oldName`. */
+  renameFrom(cx: Context, oldName: string): void {
+    this.item.renameFrom(cx, oldName);
   }
 }
 

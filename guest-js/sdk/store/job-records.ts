@@ -59,6 +59,7 @@ export function isFree({ jobs, slots, lost }: Worker): boolean {
 export class JobRecords<J> {
   readonly name: string;
   readonly prefix: Bytes;
+  readonly jobsPrefix: Bytes;
   readonly workersPrefix: Bytes;
   readonly values: Values<Job<J>>;
   private readonly workers: Values<Worker>;
@@ -66,6 +67,7 @@ export class JobRecords<J> {
   constructor(name: string, type: Type<Job<J>>) {
     this.name = name;
     this.prefix = prefixOf(name);
+    this.jobsPrefix = this.prefix + JOB;
     this.workersPrefix = this.prefix + WORKER;
     this.values = valuesOf(name, type);
     this.workers = valuesOf(name, Worker);

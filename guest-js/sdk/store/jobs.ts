@@ -1,18 +1,22 @@
 // Jobs that clients do for a module.
 
 import { byteLength } from "../bytes.ts";
-import type { Context, ReadContext } from "../context.ts";
+import { type Context, type ReadContext, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
 import { type RequestOptions, type Requests, requests } from "../requests.ts";
 import type { Bytes } from "../runtime.ts";
+import { t } from "../types/t.ts";
 import type { AnyType, Type } from "../types/type.ts";
-import { declareCollection } from "./collection.ts";
+import { visit } from "./budget.ts";
+import { declareCollection, valuesOf } from "./collection.ts";
 import { type Entry, KEYS_ONLY } from "./cursor.ts";
 import { type Job, type JobTotals, jobType } from "./job.ts";
 import { idOf, JobRecords } from "./job-records.ts";
 import { CAPABILITY_BYTES_MAX, type FailureHandler, JobScheduler } from "./job-scheduler.ts";
+import { convert, type Pass, rename } from "./migration.ts";
 import { Range } from "./range.ts";
-import { atomically } from "./store.ts";
+import { atomically, put } from "./store.ts";
+import { declareStored } from "./stored.ts";
 
 export interface JobSettings {
   /** The capability that a worker needs, with its value: `mailer=v1`. Every client can claim it. */
@@ -45,6 +49,7 @@ export class Jobs<J> {
     this.records = new JobRecords(name, this.type);
     this.scheduler = new JobScheduler(this.records, this.requests, options.onFailed);
     declareCollection(this.scheduler);
+    declareStored({ name, kind: "jobs", rows: [0], key: t.u64(), value: this.type });
   }
 
   /** Adds a job of up to 128 KiB, and returns its id. A free worker gets it at once. */
@@ -120,6 +125,28 @@ export class Jobs<J> {
 
   totals(_cx: ReadContext): JobTotals {
     return this.records.totals();
+  }
+
+  /**
+   * In a migration: converts the payloads that another version stored with the type `old`. The rules of `migrate`
+   * of a map apply. A worker that has a job already keeps the old payload.
+   */
+  migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W) => J): void {
+    const { name, jobsPrefix, values } = this.records;
+    const oldValues = valuesOf(name, jobType(old));
+    const pass: Pass = (from, budget) =>
+      visit(jobsPrefix, from, budget, (key, value) => {
+        const job = oldValues.decode(value);
+        const bytes = values.encode({ ...job, payload: synchronous(toNew(job.payload)) });
+        budget.spend(bytes.length);
+        put(key, bytes);
+      });
+    convert(name, [pass]);
+  }
+
+  /** In a migration: takes over the jobs and workers that another version had under `oldName`. */
+  renameFrom(_cx: Context, oldName: string): void {
+    rename(oldName, this.records.name);
   }
 
   private assigned(cx: ReadContext, id: bigint): Job<J> {

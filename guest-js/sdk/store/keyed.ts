@@ -4,11 +4,11 @@ import type { Context, ReadContext } from "../context.ts";
 import { type Bytes, host } from "../runtime.ts";
 import type { KeyType } from "../types/type.ts";
 import { type Budget, visit } from "./budget.ts";
-import { type Keys, keysOf, prefixOf } from "./collection.ts";
+import { type Keys, keysOf } from "./collection.ts";
 import { KEYS_ONLY } from "./cursor.ts";
-import { convert, type Pass } from "./migration.ts";
+import { convert, type Pass, rename } from "./migration.ts";
 import { type Bounds, clamped, Range, type Span, spanOf } from "./range.ts";
-import { checkKey, put, remove, removeRange } from "./store.ts";
+import { removeRange } from "./store.ts";
 
 export abstract class Keyed<K> {
   readonly name: string;
@@ -36,12 +36,7 @@ export abstract class Keyed<K> {
 
   /** In a migration: moves all entries from the collection that another version called `oldName`. */
   renameFrom(_cx: Context, oldName: string): void {
-    const [old, prefix] = [prefixOf(oldName), this.storedKeys.prefix];
-    if (old === prefix) return;
-    this.convert(old, (key, value) => {
-      put(checkKey(prefix + key.slice(old.length)), value);
-      remove(key);
-    });
+    rename(oldName, this.name, this.passesAfterConversion());
   }
 
   /** Calls `each` for the stored entries with this prefix, in the steps of a migration. */

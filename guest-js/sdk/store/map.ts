@@ -8,6 +8,7 @@ import { declareCollection, type Values, valuesOf } from "./collection.ts";
 import { Keyed } from "./keyed.ts";
 import { type Bounds, Range } from "./range.ts";
 import { put, remove } from "./store.ts";
+import { declareStored } from "./stored.ts";
 
 const { getAs, toJsonAs, toKeyAs } = host;
 
@@ -19,6 +20,7 @@ export class StoredMap<K, V> extends Keyed<K> {
 
   constructor(name: string, keyType: KeyType<K>, valueType: AnyType<V>) {
     super(name, keyType);
+    declareStored({ name, kind: "map", key: keyType, value: valueType });
     this.storedValues = valuesOf(name, valueType);
     const { prefix, encode: encodeKey } = this.storedKeys;
     const { load, encode } = this.storedValues;

@@ -8,8 +8,9 @@ import { type Context, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
 import { phase } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
-import { Budget, STEP_BYTES } from "./budget.ts";
-import { effectCount, writeCount } from "./store.ts";
+import { Budget, STEP_BYTES, visit } from "./budget.ts";
+import { prefixOf } from "./collection.ts";
+import { checkKey, effectCount, put, remove, writeCount } from "./store.ts";
 
 export interface MigrationStep {
   readonly from: number;
@@ -71,6 +72,22 @@ export function convert(name: string, passes: Pass[]): void {
     state.changes = changes();
   }
   if (state.stop) throw state.stop.error;
+}
+
+/** Moves all entries of the collection `oldName` to the collection `name`, and then runs the passes `then`. */
+export function rename(oldName: string, name: string, then: Pass[] = []): void {
+  const [old, prefix] = [prefixOf(oldName), prefixOf(name)];
+  if (old === prefix) return;
+  const move = (key: Bytes, value: Bytes) => {
+    put(checkKey(prefix + key.slice(old.length)), value);
+    remove(key);
+  };
+  convert(name, [(from, budget) => visit(old, from, budget, move), ...then]);
+}
+
+/** In a migration: deletes all entries of a collection or index of another version. The rules of `migrate` apply. */
+export function deleteCollection(_cx: Context, name: string): void {
+  convert(name, [(from, budget) => visit(prefixOf(name), from, budget, remove)]);
 }
 
 /** Returns true if the conversion is finished. Mistakes fail with small data too, so that tests show them. */

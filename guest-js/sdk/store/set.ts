@@ -6,10 +6,12 @@ import type { KeyType } from "../types/type.ts";
 import { checkEmpty, declareCollection } from "./collection.ts";
 import { Keyed } from "./keyed.ts";
 import { put, remove } from "./store.ts";
+import { declareStored } from "./stored.ts";
 
 export class StoredSet<K> extends Keyed<K> {
   constructor(name: string, key: KeyType<K>) {
     super(name, key);
+    declareStored({ name, kind: "set", key });
     declareCollection({
       name,
       indexes: [],

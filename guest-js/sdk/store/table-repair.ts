@@ -1,6 +1,5 @@
 // Makes the indexes of a table match its rows, when the module replaces another version.
 
-import { percentEncoded } from "../bytes.ts";
 import type { Context } from "../context.ts";
 import { malformedState, Refusal, refusalOf } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -8,6 +7,7 @@ import { Budget, STEP_BYTES, visit } from "./budget.ts";
 import { type Collection, checkEmpty, type FiredTimer, type Keys, type Values } from "./collection.ts";
 import { cursor, DESCENDING } from "./cursor.ts";
 import { checkKey, KEY_BYTES_MAX, past, put, remove, setTimer } from "./store.ts";
+import { keyText } from "./stored.ts";
 import type { StoredIndex } from "./table-index.ts";
 
 /** A table is large if its rows exceed this budget: 4,096 rows or 1 MiB at most. */
@@ -110,7 +110,7 @@ export class TableRepair<K, V> implements Collection {
           ? "two rows have the same field"
           : "the field of a row is too long";
       // Operators see only the first 200 characters, so the key comes last.
-      const row = percentEncoded(key.slice(this.keys.prefix.length));
+      const row = keyText(this.keys, key);
       throw new Refusal(
         refusal.code,
         `cannot fill the index ${index.name}: ${cause}. Change the index, or first the row ${row}`,

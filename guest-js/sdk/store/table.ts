@@ -9,6 +9,7 @@ import { StoredMap } from "./map.ts";
 import type { Pass } from "./migration.ts";
 import { type Bounds, clamped } from "./range.ts";
 import { atomically, checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
+import { declareStored } from "./stored.ts";
 import { Index, StoredIndex } from "./table-index.ts";
 import { TableRepair } from "./table-repair.ts";
 
@@ -42,6 +43,7 @@ export class Table<K, V> extends StoredMap<K, V> {
     if (property in this) throw new TypeError(`the table ${this.name} has a property ${property} already`);
     const stored = new StoredIndex<F, K, V>(name, type, field, unique, this.storedKeys);
     this.storedIndexes.push(stored);
+    declareStored({ name, kind: "index", key: type });
     const index = new Index(stored, this.storedKeys, this.storedValues);
     return Object.assign(this, { [property]: index } as { [_ in Name]: Index<F, K, V> });
   }

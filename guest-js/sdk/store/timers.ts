@@ -4,12 +4,13 @@ import { percentEncoded } from "../bytes.ts";
 import { type Context, type Ignored, synchronous } from "../context.ts";
 import { malformedState } from "../errors.ts";
 import { declare, registry } from "../registry.ts";
-import { host } from "../runtime.ts";
+import { type Bytes, host } from "../runtime.ts";
 import { BAD, wrongType } from "../types/mismatch.ts";
 import { toMicros } from "../types/numbers.ts";
 import type { KeyType } from "../types/type.ts";
 import { type FiredTimer, type Keys, keysOf } from "./collection.ts";
 import { cancelTimer, setTimer } from "./store.ts";
+import { declareStored } from "./stored.ts";
 
 function micros(millis: number, what: string): number | bigint {
   const converted = toMicros(millis);
@@ -20,40 +21,62 @@ function micros(millis: number, what: string): number | bigint {
 /** The name and an encoded key have at most 255 bytes together. Otherwise the operation traps. */
 export class Timers<K> {
   readonly name: string;
+  private readonly keyType: KeyType<K>;
   private readonly keys: Keys<K>;
+  /** The keys under the earlier names. */
+  private readonly aliases: Keys<K>[] = [];
   private readonly handler: (cx: Context, key: never) => Ignored;
 
   constructor(name: string, key: KeyType<K>, handler: (cx: Context, key: K) => Ignored) {
     this.name = name;
     this.keys = keysOf(name, key);
+    this.keyType = key;
     this.handler = handler;
+    declareStored({ name, kind: "timers", key });
+  }
+
+  /** Renames the timers: those that another version has set under `oldName` count as these. */
+  alias(oldName: string): this {
+    this.aliases.push(keysOf(oldName, this.keyType));
+    declareStored({ name: oldName, kind: "timers", key: this.keyType });
+    return this;
   }
 
   /** Sets a timer for the time `due`, such as `cx.time + 60_000`. Replaces the timer with the same key. */
   set(_cx: Context, key: K, due: number): void {
-    setTimer(this.keys.encode(key), micros(due, "the time of the timer"));
+    this.replace(key, micros(due, "the time of the timer"), "");
   }
 
   /** Sets a timer that fires after each `interval` milliseconds. It fires only once for all missed intervals. */
   repeat(_cx: Context, key: K, interval: number): void {
     const pause = BigInt(micros(interval, "the interval")) || 1n;
-    setTimer(this.keys.encode(key), BigInt(host.time()) + pause, host.toIntegerKey(pause, 8, false));
+    this.replace(key, BigInt(host.time()) + pause, host.toIntegerKey(pause, 8, false));
   }
 
   cancel(_cx: Context, key: K): void {
-    cancelTimer(this.keys.encode(key));
+    for (const keys of [this.keys, ...this.aliases]) cancelTimer(keys.encode(key));
+  }
+
+  private replace(key: K, due: number | bigint, payload: Bytes): void {
+    setTimer(this.keys.encode(key), due, payload);
+    for (const keys of this.aliases) cancelTimer(keys.encode(key));
   }
 
   /** Calls the handler, and sets a repeating timer again. Returns false for a timer of another kind. */
   static fire(timers: Timers<unknown>, cx: Context, { due, key, payload }: FiredTimer): boolean {
-    if (!key.startsWith(timers.keys.prefix)) return false;
+    const keys = [timers.keys, ...timers.aliases].find(({ prefix }) => key.startsWith(prefix));
+    if (!keys) return false;
     if (payload !== "") {
       if (payload.length !== 8) throw malformedState(timers.name, "a timer of another kind");
       const interval = BigInt(host.fromIntegerKey(payload, 0, 8, false)) || 1n;
       const missed = BigInt(Math.max(host.time() - due, 0)) / interval;
-      setTimer(key, BigInt(due) + interval * (missed + 1n), payload);
+      setTimer(
+        timers.keys.prefix + key.slice(keys.prefix.length),
+        BigInt(due) + interval * (missed + 1n),
+        payload,
+      );
     }
-    synchronous(timers.handler(cx, timers.keys.decode(key) as never));
+    synchronous(timers.handler(cx, keys.decode(key) as never));
     return true;
   }
 }

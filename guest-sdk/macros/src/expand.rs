@@ -9,8 +9,9 @@ use crate::field::Field;
 use crate::module::{Form, Function, Hook, Module, is_named, is_unit, last_segment};
 
 pub(crate) fn module(module: &Module) -> TokenStream {
-    let Module { ty, state_version, collections, .. } = module;
+    let Module { ty, state_version, collections, dropped, .. } = module;
     let collections = collections.iter().map(|path| quote_spanned!(path.span()=> &#path));
+    let timers = module.hooks.iter().filter(|hook| hook.kind == "timer").map(|hook| &hook.subject);
     let request = module.request.as_ref().map_or_else(|| quote!(()), |ty| quote!(#ty));
     let errors = match &module.error {
         Some(ty) => quote_spanned!(ty.span()=> <#ty as ::quorate_guest::NamedError>::VARIANTS),
@@ -25,7 +26,8 @@ pub(crate) fn module(module: &Module) -> TokenStream {
         #[automatically_derived]
         impl ::quorate_guest::Module for #ty {
             const STATE_VERSION: u32 = #state_version;
-            const COLLECTIONS: ::quorate_guest::Collections<Self> = &[#(#collections),*];
+            const COLLECTIONS: ::quorate_guest::Collections<Self> = &[#(#collections,)* #(&#timers),*];
+            const DROPPED: &'static [&'static str] = &[#(#dropped),*];
             const __DEFINITION: ::core::option::Option<::quorate_guest::__private::Definition> =
                 ::core::option::Option::Some(::quorate_guest::__private::Definition {
                     commands: &[#(#commands),*],

@@ -34,6 +34,7 @@ pub(crate) struct Module {
     pub(crate) name: Option<LitStr>,
     pub(crate) state_version: u32,
     pub(crate) collections: Vec<Path>,
+    pub(crate) dropped: Vec<LitStr>,
     pub(crate) error: Option<Type>,
     pub(crate) request: Option<Type>,
     pub(crate) commands: Vec<Function>,
@@ -82,6 +83,7 @@ impl Module {
             name: None,
             state_version: 1,
             collections: Vec::new(),
+            dropped: Vec::new(),
             error: None,
             request: None,
             commands: Vec::new(),
@@ -114,12 +116,17 @@ impl Module {
                 syn::parenthesized!(list in option.input);
                 self.collections.extend(list.parse_terminated(Path::parse, Token![,])?);
             }
+            "dropped" => {
+                let list;
+                syn::parenthesized!(list in option.input);
+                self.dropped.extend(list.parse_terminated(<LitStr as Parse>::parse, Token![,])?);
+            }
             "users" => {
                 let text = "open each function on its own: `#[command(users)]`, `#[query(users)]`";
                 return Err(option.error(text));
             }
             _ => {
-                let text = "expected `name`, `state_version`, `collections`, `error` or `request`";
+                let text = "expected `name`, `state_version`, `collections`, `dropped`, `error` or `request`";
                 return Err(option.error(text));
             }
         }

@@ -9,6 +9,7 @@ use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::activation::IndexDescription;
 use crate::store::budget::Budget;
 use crate::store::sealed::Sealed;
+use crate::store::stored::Stored;
 use crate::store::{Store, range};
 
 /// Maximum number of entries that a collection removes at once when a session ends.
@@ -31,6 +32,10 @@ pub type Collections<M> = &'static [&'static dyn Collection<M>];
 pub trait Collection<M: Module>: Sealed {
     #[doc(hidden)]
     fn name(&self) -> &'static str;
+
+    /// Returns the types of the collection, and then those of its indexes or aliases.
+    #[doc(hidden)]
+    fn stored(&self) -> Vec<Stored>;
 
     /// Decodes a stored entry. Returns `None` if it belongs to another collection.
     #[doc(hidden)]
@@ -201,7 +206,7 @@ pub(crate) fn check_data<M: Module>(
             Some((owner, _)) if !is_prepared && owner.has_index(&String::from_utf8_lossy(name)) => {
             }
             Some((owner, checked)) => {
-                checked.map_err(|error| with_key(&error, key))?;
+                checked.map_err(|error| with_key(&error, key, &owner.stored()))?;
                 if is_prepared {
                     owner.check_indexes(store, key, value, &mut budget)?;
                 }
@@ -220,11 +225,12 @@ pub(crate) fn check_data<M: Module>(
     Ok([&decoded.to_le_bytes(), &length.to_le_bytes(), &*next, &unknown.join(&0)].concat())
 }
 
-/// Adds the stored key to an error, without the name of the collection.
-fn with_key(error: &Error, key: &[u8]) -> Error {
+/// Adds the key to an error: decoded if possible, and without the name of the collection.
+fn with_key(error: &Error, key: &[u8], types: &[Stored]) -> Error {
     let encoded = key.splitn(2, |byte| *byte == 0).nth(1).unwrap_or_default();
-    let message = match encoded {
-        [] => error.message().to_owned(),
+    let message = match (encoded, types.first().and_then(|types| types.row_text(key))) {
+        ([], _) => error.message().to_owned(),
+        (_, Some(text)) => format!("{}, at the key {text}", error.message()),
         _ => format!("{}, at the key \"{}\"", error.message(), encoded.escape_ascii()),
     };
     Error::reserved(error.code(), message)

@@ -125,6 +125,49 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     }
 }
 
+impl<M: Module> Context<'_, M> {
+    /// Moves all entries of the collection that another version called `old` to the collection `new`. It may be
+    /// of any kind, also a sequence, an item or jobs. The rules of [`Map::migrate`] apply.
+    ///
+    /// # Errors
+    /// [`Error::NO_MIGRATION`] as for [`Map::migrate`]; [`Error::KEY_TOO_LONG`].
+    ///
+    /// # Panics
+    /// If a name is empty, is longer than 64 bytes, or contains a zero byte.
+    pub fn rename_collection(&mut self, old: &'static str, new: &'static str) -> Result<()> {
+        if old == new {
+            return Ok(());
+        }
+        let prefix = Name::new(new).prefix();
+        each_entry(self, Name::new(old), |cx, stored, value, _| {
+            cx.store_mut().put(&[&prefix, &stored[old.len() + 1..]].concat(), value)?;
+            cx.store_mut().delete(stored)
+        })
+    }
+
+    /// Deletes all entries of a collection or index of another version. The rules of [`Map::migrate`] apply.
+    ///
+    /// # Errors
+    /// [`Error::NO_MIGRATION`] as for [`Map::migrate`].
+    ///
+    /// # Panics
+    /// As [`Context::rename_collection`].
+    pub fn delete_collection(&mut self, name: &'static str) -> Result<()> {
+        each_entry(self, Name::new(name), |cx, stored, _, _| cx.store_mut().delete(stored))
+    }
+}
+
+/// Calls `each` with the stored keys and values of a collection, in as many steps as it takes.
+pub(super) fn each_entry<M: Module>(
+    cx: &mut Context<'_, M>,
+    name: Name,
+    each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8], &mut Budget) -> Result<()>,
+) -> Result<()> {
+    run(cx, name, |cx, (_, from), budget| {
+        Ok(visit(cx, name, &from, budget, each)?.map(|next| (false, next)))
+    })
+}
+
 /// Continues the conversion of a collection, unless an earlier step has finished it.
 fn run<M: Module>(
     cx: &mut Context<'_, M>,

@@ -70,8 +70,12 @@ impl IndexEntry {
         matches!(store.get(&self.stored), Ok(Some(_)))
     }
 
-    /// Adds the entry if the index lacks it. `key` is the encoded key of the row.
-    pub(super) fn fill<M: Module>(&self, cx: &mut Context<'_, M>, key: &[u8]) -> Result<()> {
+    /// Adds the entry if the index lacks it. `key` shows the key of the row.
+    pub(super) fn fill<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        key: impl FnOnce() -> Option<String>,
+    ) -> Result<()> {
         let mut filled = self.check_unique(cx.store());
         if filled.is_ok() && !self.is_stored(cx.store()) {
             filled = cx.store_mut().put(&self.stored, b"");
@@ -82,21 +86,12 @@ impl IndexEntry {
                 _ => "the field of a row is too long",
             };
             // Operators see only the first 200 characters, so the key comes last.
-            let (index, key) = (self.index, key.iter().map(percent_encoded).collect::<String>());
+            let (index, key) = (self.index, key().unwrap_or_default());
             let message = format!(
                 "cannot fill the index {index}: {cause}. Change the index, or first the row {key}"
             );
             Error::reserved(error.code(), message)
         })
-    }
-}
-
-/// Shows a byte without a backslash, which nodes would escape again.
-fn percent_encoded(byte: &u8) -> String {
-    if byte.is_ascii_alphanumeric() || b" -.@_".contains(byte) {
-        char::from(*byte).to_string()
-    } else {
-        format!("%{byte:02x}")
     }
 }
 

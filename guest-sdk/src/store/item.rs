@@ -7,6 +7,7 @@ use crate::codec::{Codec, Json};
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
+use crate::store::stored::Stored;
 use crate::store::{Collection, Name, sealed};
 
 /// A single stored value: `const VALUE: Item<u64> = Item::new("value")`.
@@ -99,6 +100,10 @@ impl<V, C> sealed::Sealed for Item<V, C> {}
 impl<V, C: Codec<V>, M: Module> Collection<M> for Item<V, C> {
     fn name(&self) -> &'static str {
         self.name.0
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        vec![Stored::new::<(), V, C>(self.name.0, "item")]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {

@@ -19,7 +19,9 @@ use crate::session::{Capabilities, SessionEnd, SessionId, Timestamp};
 use crate::store::atomic::atomically;
 use crate::store::budget::Budget;
 use crate::store::collection::check_listed;
+use crate::store::conversion::each_entry;
 use crate::store::range::Bounds;
+use crate::store::stored::Stored;
 use crate::store::{Collection, Item, Map, Name, Timers, sealed};
 
 /// Jobs for clients, such as mails to send: `const MAILS: Jobs<Mail> = Jobs::new("mails")`.
@@ -391,6 +393,39 @@ impl<J> Jobs<J> {
 }
 
 impl<J: Serialize + DeserializeOwned> Jobs<J> {
+    /// Converts the payloads that another version of the module stored as type `W`. The rules of
+    /// [`Map::migrate`] apply. A worker that has a job already keeps the old payload.
+    ///
+    /// # Errors
+    /// As [`Map::migrate`].
+    pub fn migrate<M: Module, W: Serialize + DeserializeOwned>(
+        &self,
+        cx: &mut Context<'_, M>,
+        mut convert: impl FnMut(W) -> J,
+    ) -> Result<()> {
+        let name = Name(self.name);
+        let prefix = name.key(&JOB);
+        each_entry(cx, name, |cx, stored, value, budget| {
+            if !stored.starts_with(&prefix) {
+                return Ok(());
+            }
+            let old = name.decode_value::<Job<W>, Json>(value)?;
+            let new = to_json(&Job {
+                id: old.id,
+                capability: old.capability,
+                payload: convert(old.payload),
+                state: old.state,
+                worker: old.worker,
+                attempt: old.attempt,
+                attempts_left: old.attempts_left,
+                lease_seconds: old.lease_seconds,
+                error: old.error,
+            })?;
+            budget.spend(new.len());
+            cx.store_mut().put(stored, &new)
+        })
+    }
+
     /// Returns a job, or `None` if it never existed, was finished or was cancelled.
     ///
     /// # Errors
@@ -790,6 +825,10 @@ where
 {
     fn name(&self) -> &'static str {
         self.name
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        vec![Stored::new::<u64, Job<J>, Json>(self.name, "jobs").with_rows(JOB)]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {

@@ -1,6 +1,7 @@
 //! Encoding of keys as bytes with the same order.
 
 use crate::session::{SessionId, Timestamp};
+use crate::store::stored::key_field;
 
 /// Encodes a value as a key of the store, for lookups. A borrowed form has the same encoding as the
 /// key, so `str` finds a `String`.
@@ -48,7 +49,7 @@ macro_rules! unsigned {
 
         impl Key for $type {
             fn decode(encoded: &mut &[u8]) -> Option<Self> {
-                take(encoded).map(Self::from_be_bytes)
+                key_field(stringify!($type), || take(encoded).map(Self::from_be_bytes))
             }
         }
     )*};
@@ -66,7 +67,7 @@ macro_rules! signed {
 
         impl Key for $type {
             fn decode(encoded: &mut &[u8]) -> Option<Self> {
-                take(encoded).map(|bytes| Self::from_be_bytes(bytes) ^ Self::MIN)
+                key_field(stringify!($type), || Some(Self::from_be_bytes(take(encoded)?) ^ Self::MIN))
             }
         }
     )*};
@@ -82,11 +83,11 @@ impl EncodeKey for bool {
 
 impl Key for bool {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
-        match take(encoded)? {
+        key_field("bool", || match take(encoded)? {
             [0] => Some(false),
             [1] => Some(true),
             _ => None,
-        }
+        })
     }
 }
 
@@ -98,7 +99,7 @@ impl<const N: usize> EncodeKey for [u8; N] {
 
 impl<const N: usize> Key for [u8; N] {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
-        take(encoded)
+        key_field(if N == 16 { "uuid" } else { "array" }, || take(encoded))
     }
 }
 
@@ -110,7 +111,7 @@ impl EncodeKey for SessionId {
 
 impl Key for SessionId {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
-        take(encoded).map(Self::from_bytes)
+        key_field("uuid", || take(encoded).map(Self::from_bytes))
     }
 }
 
@@ -124,7 +125,7 @@ impl EncodeKey for crate::Uuid {
 #[cfg(feature = "uuid")]
 impl Key for crate::Uuid {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
-        take(encoded).map(Self::from_bytes)
+        key_field("uuid", || take(encoded).map(Self::from_bytes))
     }
 }
 
@@ -136,7 +137,7 @@ impl EncodeKey for Timestamp {
 
 impl Key for Timestamp {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
-        u64::decode(encoded).map(Self::from_micros)
+        key_field("timestamp", || u64::decode(encoded).map(Self::from_micros))
     }
 }
 
@@ -167,16 +168,20 @@ impl EncodeKey for Vec<u8> {
 
 impl Key for Vec<u8> {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
-        let mut bytes = Vec::new();
-        loop {
-            match take(encoded)? {
-                [0] => match take(encoded)? {
-                    [0xff] => bytes.push(0),
-                    [1] => return Some(bytes),
-                    _ => return None,
-                },
-                [byte] => bytes.push(byte),
-            }
+        key_field("bytes", || decode_bytes(encoded))
+    }
+}
+
+fn decode_bytes(encoded: &mut &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    loop {
+        match take(encoded)? {
+            [0] => match take(encoded)? {
+                [0xff] => bytes.push(0),
+                [1] => return Some(bytes),
+                _ => return None,
+            },
+            [byte] => bytes.push(byte),
         }
     }
 }
@@ -195,7 +200,7 @@ impl EncodeKey for String {
 
 impl Key for String {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
-        Self::from_utf8(Vec::decode(encoded)?).ok()
+        key_field("string", || Self::from_utf8(decode_bytes(encoded)?).ok())
     }
 }
 

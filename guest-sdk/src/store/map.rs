@@ -12,6 +12,7 @@ use crate::host::{Order, SCAN_KEYS_MAX};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
 use crate::store::range::{Bounds, Range, SetRange};
+use crate::store::stored::Stored;
 use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, sealed};
 
 /// An ordered map of keys to values: `const JOBS: Map<u64, Job> = Map::new("jobs")`.
@@ -271,6 +272,10 @@ impl<K, V, C> sealed::Sealed for Map<K, V, C> {}
 impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Map<K, V, C> {
     fn name(&self) -> &'static str {
         self.name.0
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        vec![Stored::new::<K, V, C>(self.name.0, "map")]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {

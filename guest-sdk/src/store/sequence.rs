@@ -2,9 +2,11 @@
 
 use std::fmt;
 
+use crate::codec::Json;
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::module::Module;
+use crate::store::stored::Stored;
 use crate::store::{Collection, Item, sealed};
 
 /// A source of unique numbers 1, 2, 3 and so on: `const IDS: Sequence = Sequence::new("ids")`.
@@ -95,6 +97,10 @@ impl sealed::Sealed for Sequence {}
 impl<M: Module> Collection<M> for Sequence {
     fn name(&self) -> &'static str {
         self.last.name().0
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        vec![Stored::new::<(), u64, Json>(self.last.name().0, "sequence")]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::to_json;
+use crate::codec::{Json, to_json};
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
@@ -14,6 +14,7 @@ use crate::session::{SessionEnd, SessionId};
 use crate::store::atomic::Writes;
 use crate::store::budget::Budget;
 use crate::store::collection::{REMOVED_AT_ONCE, check_listed};
+use crate::store::stored::Stored;
 use crate::store::{Collection, Key, Map, Name, Set, sealed};
 
 /// A map whose entries end with the session that owns them, for locks and presence:
@@ -199,6 +200,13 @@ where
 {
     fn name(&self) -> &'static str {
         self.name
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        vec![
+            Stored::new::<K, (SessionId, V), Json>(self.name, "session-map")
+                .with_rows(ENTRY.into()),
+        ]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {

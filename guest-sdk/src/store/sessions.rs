@@ -6,6 +6,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
 use crate::session::{Capabilities, SessionEnd, SessionId};
+use crate::store::stored::Stored;
 use crate::store::{Collection, Map, Name, sealed};
 
 /// The sessions that exist, with their capabilities:
@@ -112,6 +113,10 @@ impl sealed::Sealed for Sessions {}
 impl<M: Module> Collection<M> for Sessions {
     fn name(&self) -> &'static str {
         self.name
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        vec![Stored::of_keys::<()>(self.name, "sessions")]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {

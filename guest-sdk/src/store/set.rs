@@ -9,6 +9,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
 use crate::store::range::SetRange;
+use crate::store::stored::Stored;
 use crate::store::{Collection, EncodeKey, HasPrefix, Key, Map, sealed};
 
 /// An ordered set of keys: `const WATCHERS: Set<(String, SessionId)> = Set::new("watchers")`.
@@ -194,6 +195,10 @@ impl<K> sealed::Sealed for Set<K> {}
 impl<K: Key, M: Module> Collection<M> for Set<K> {
     fn name(&self) -> &'static str {
         self.map.name().0
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        vec![Stored::of_keys::<K>(self.map.name().0, "set")]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {

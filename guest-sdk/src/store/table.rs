@@ -16,6 +16,7 @@ use crate::store::atomic::Writes;
 use crate::store::budget::{Budget, visit};
 use crate::store::index::IndexEntry;
 use crate::store::range::{Bounds, Cursor};
+use crate::store::stored::Stored;
 use crate::store::{
     Collection, EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, Store, TableIndex, sealed,
 };
@@ -332,7 +333,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         visit(cx, table, from, budget, |cx, stored, value, budget| {
             for entry in self.index_entries(stored, value) {
                 budget.spend(entry.stored.len());
-                entry.fill(cx, &stored[table.0.len() + 1..])?;
+                entry.fill(cx, || Stored::of_keys::<K>(table.0, "").row_text(stored))?;
             }
             Ok(())
         })
@@ -459,6 +460,11 @@ impl<K, V, C> sealed::Sealed for Table<K, V, C> {}
 impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
     fn name(&self) -> &'static str {
         self.entries.name().0
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        let indexes = self.indexes.iter().map(|index| Stored::of_keys::<()>(index.name(), "index"));
+        [Stored::new::<K, V, C>(self.entries.name().0, "map")].into_iter().chain(indexes).collect()
     }
 
     fn indexes(&self) -> Vec<IndexDescription> {

@@ -9,7 +9,8 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::module::{Module, Timer};
 use crate::session::Timestamp;
-use crate::store::{EncodeKey, Key, Name};
+use crate::store::stored::Stored;
+use crate::store::{Collection, EncodeKey, Key, Name, sealed};
 
 /// Timers with keys of one type, which can also repeat: `const HOLDS: Timers<u64> = Timers::new("holds")`.
 ///
@@ -71,6 +72,7 @@ use crate::store::{EncodeKey, Key, Name};
 /// ```
 pub struct Timers<K> {
     name: Name,
+    alias: Option<Name>,
     types: PhantomData<K>,
 }
 
@@ -81,7 +83,21 @@ impl<K> Timers<K> {
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
     pub const fn new(name: &'static str) -> Self {
-        Self { name: Name::new(name), types: PhantomData }
+        Self { name: Name::new(name), alias: None, types: PhantomData }
+    }
+
+    /// Renames the timers: those that another version has set under `old_name` fire as these, and can be
+    /// replaced and cancelled. Their keys must have the same type.
+    ///
+    /// # Panics
+    /// As [`Timers::new`].
+    #[must_use]
+    pub const fn alias(self, old_name: &'static str) -> Self {
+        Self { alias: Some(Name::new(old_name)), ..self }
+    }
+
+    fn names(&self) -> impl Iterator<Item = Name> {
+        [self.name].into_iter().chain(self.alias)
     }
 }
 
@@ -90,7 +106,20 @@ impl<K: Key> Timers<K> {
     ///
     /// The operation traps if the name and the encoded key have more than 255 bytes together.
     pub fn set<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, due: Timestamp) {
-        cx.set_timer(self.name.key(key), due, b"");
+        self.set_with(cx, key, due, b"");
+    }
+
+    fn set_with<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        key: &K,
+        due: Timestamp,
+        payload: &[u8],
+    ) {
+        if let Some(alias) = self.alias {
+            cx.cancel_timer(alias.key(key));
+        }
+        cx.set_timer(self.name.key(key), due, payload);
     }
 
     /// Sets a timer that fires after `interval`, and again after each `interval`. Replaces the timer
@@ -100,12 +129,12 @@ impl<K: Key> Timers<K> {
     pub fn repeat<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, interval: Duration) {
         let micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX).max(1);
         let due = cx.time().after(interval);
-        cx.set_timer(self.name.key(key), due, &micros.to_be_bytes());
+        self.set_with(cx, key, due, &micros.to_be_bytes());
     }
 
     /// Cancels the timer with this key, if it is set.
     pub fn cancel<M: Module>(&self, cx: &mut Context<'_, M>, key: &K) {
-        cx.cancel_timer(self.name.key(key));
+        self.names().for_each(|name| cx.cancel_timer(name.key(key)));
     }
 
     /// Returns the key of a timer that fired, or `None` if it is of another kind. Sets a repeating
@@ -118,10 +147,10 @@ impl<K: Key> Timers<K> {
         cx: &mut Context<'_, M>,
         timer: &Timer<'_>,
     ) -> Result<Option<K>> {
-        if !timer.key.starts_with(&self.name.prefix()) {
+        let Some(name) = self.names().find(|name| name.strip(timer.key).is_some()) else {
             return Ok(None);
-        }
-        let key = self.name.decode_key(timer.key)?;
+        };
+        let key = name.decode_key(timer.key)?;
         if !timer.payload.is_empty() {
             let interval = timer.payload.try_into().map(u64::from_be_bytes).map_err(|_| {
                 Error::malformed_state(self.name.0, &Malformed::new("a timer of another kind"))
@@ -129,9 +158,27 @@ impl<K: Key> Timers<K> {
             let missed =
                 cx.time().as_micros().saturating_sub(timer.due.as_micros()) / interval.max(1);
             let pause = Duration::from_micros(interval.saturating_mul(missed + 1));
-            cx.set_timer(timer.key, timer.due.after(pause), timer.payload);
+            cx.set_timer(self.name.key(&key), timer.due.after(pause), timer.payload);
         }
         Ok(Some(key))
+    }
+}
+
+impl<K> sealed::Sealed for Timers<K> {}
+
+/// Lets a deployment compare the timers. `#[module]` lists those of its `#[timer]` functions by itself.
+impl<K: Key, M: Module> Collection<M> for Timers<K> {
+    /// Timers store no entries, so their name is free for a collection.
+    fn name(&self) -> &'static str {
+        ""
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        self.names().map(|name| Stored::of_keys::<K>(name.0, "timers")).collect()
+    }
+
+    fn check_entry(&self, _: &[u8], _: &[u8]) -> Option<Result<()>> {
+        None
     }
 }
 

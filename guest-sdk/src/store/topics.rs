@@ -9,6 +9,7 @@ use crate::module::Module;
 use crate::session::{SessionEnd, SessionId};
 use crate::store::collection::{REMOVED_AT_ONCE, check_listed};
 use crate::store::range::Bounds;
+use crate::store::stored::Stored;
 use crate::store::{Collection, Key, Name, Set, SetRange, sealed};
 
 /// Subscriptions of sessions to topics: `const PRICES: Topics<String> = Topics::new("prices")`.
@@ -167,6 +168,10 @@ impl<T> sealed::Sealed for Topics<T> {}
 impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
     fn name(&self) -> &'static str {
         self.name
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        vec![Stored::of_keys::<(T, SessionId)>(self.name, "topics").with_rows(BY_TOPIC.into())]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {

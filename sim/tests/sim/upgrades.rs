@@ -237,7 +237,7 @@ shop!(ForgottenVersion, NEW_PRICES);
 
 #[test]
 #[should_panic = "malformed state in \"prices\": invalid type: integer `5`, expected struct Price at \
-                  line 1 column 1, at the key \"tea\\x00\\x01\""]
+                  line 1 column 1, at the key \"tea\""]
 fn changed_type_without_a_new_state_version_is_found() {
     let mut sim = Sim::native::<Shop>();
     let session = sim.session(&[]);

@@ -1,0 +1,83 @@
+// Tells a deployment what the module stores, and how it reads that (docs/module-abi.md, "Stored types").
+
+import { percentEncoded } from "../bytes.ts";
+import { refusalOf } from "../errors.ts";
+import { inspect } from "../inspect.ts";
+import { phase, registry } from "../registry.ts";
+import { type Bytes, host } from "../runtime.ts";
+import type { AnyType, KeyType } from "../types/type.ts";
+import { type Keys, keysOf, valuesOf } from "./collection.ts";
+import { keyFields, storedType } from "./stored-type.ts";
+
+/** The types of a collection, an index, or a kind of timers. */
+export interface Stored {
+  name: string;
+  kind: "map" | "set" | "item" | "sequence" | "jobs" | "index" | "timers";
+  /** The bytes between the name and the key of a row, if the collection also has other entries. */
+  rows?: number[];
+  key: KeyType<unknown>;
+  value?: AnyType;
+}
+
+const UNREADABLE = "\xff\xff\xff\xff";
+
+/** A collection that a migration declares belongs to another version, and is not listed. */
+export function declareStored(stored: Stored): void {
+  if (phase.current === "loading") registry.stored.push(stored);
+}
+
+export function describeTypes(dropped: readonly string[] = []): Bytes {
+  const collections = registry.stored.map(({ name, kind, rows = [], value }) => ({
+    name,
+    kind,
+    rows,
+    codec: value ? "json" : "raw",
+    value: value ? storedType(value) : "bytes",
+  }));
+  const description = { language: "typescript", collections, dropped, "lists-timers": true };
+  return host.toUtf8(JSON.stringify(description));
+}
+
+/** Decodes each value, and encodes it again. */
+export function rewriteValues(position: number, input: Bytes): Bytes {
+  const { name, value: type } = registry.stored[position] as Stored;
+  const values = type && valuesOf(name, type);
+  const response = [];
+  for (let at = 0; at < input.length; ) {
+    const end = at + 4 + Number(host.fromLittleEndian(input, at, 4));
+    const value = input.slice(at + 4, end);
+    at = end;
+    try {
+      const bytes = values ? values.encode(values.decode(value)) : "";
+      response.push(host.toLittleEndian(bytes.length, 4), bytes);
+    } catch {
+      response.push(UNREADABLE);
+    }
+  }
+  return response.join("");
+}
+
+export function showKey(position: number, key: Bytes): Bytes {
+  const { name, key: type } = registry.stored[position] as Stored;
+  const keys = keysOf(name, type);
+  if (refusalOf(() => keys.decode(keys.prefix + key))) return "";
+  const fields = keyFields(storedType(type));
+  const types = fields.length > 1 ? `(${fields.join(", ")})` : fields.join("");
+  return host.toUtf8(`${types}\0${keyText(keys, keys.prefix + key)}`);
+}
+
+/** Shows a stored key in a message: decoded if possible, and without the name of its collection. */
+export function keyText(keys: Keys<unknown>, stored: Bytes): string {
+  const encoded = stored.slice(keys.prefix.length);
+  if (encoded === "" || refusalOf(() => keys.decode(stored))) return percentEncoded(encoded);
+  const key = keys.decode(stored);
+  return typeof key === "bigint" ? `${key}` : inspect(key, 3);
+}
+
+/** As `keyText`, for an entry of any collection. */
+export function rowText(name: string, stored: Bytes): string {
+  const found = registry.stored.find((it) => it.name === name && it.kind !== "timers" && it.kind !== "index");
+  const rows = `${name}\0${String.fromCharCode(...(found?.rows ?? []))}`;
+  if (!found || !stored.startsWith(rows)) return percentEncoded(stored.slice(name.length + 1));
+  return keyText(keysOf(name, found.key), `${name}\0${stored.slice(rows.length)}`);
+}
