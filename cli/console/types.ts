@@ -62,6 +62,9 @@ export interface DataCheck {
   values: string;
   error?: string;
   unlisted: string[];
+  hint?: string;
+  changes?: { place: string; text: string; remedy: string }[];
+  warnings?: string[];
   complete: boolean;
 }
 

@@ -184,7 +184,9 @@ impl From<ErrorBody> for CliError {
         }
         let slug = slug_of(&error);
         let exit = match slug {
-            Slug::ModuleRejected => Exit::MODULE_REJECTED,
+            Slug::ModuleRejected | Slug::ModuleDataUnreadable | Slug::ModuleLosesData => {
+                Exit::MODULE_REJECTED
+            }
             Slug::NoLeader => Exit::UNREACHABLE,
             Slug::NodeError | Slug::OutcomeUnknown => Exit::UNKNOWN,
             _ => Exit::REFUSED,

@@ -191,10 +191,7 @@ pub enum Problem {
         again: String,
     },
     /// The new module of an upgrade cannot decode a value, although the migration succeeded.
-    #[error(
-        "the new module cannot read the data: {0}\n  hint: increase STATE_VERSION and migrate the data, or give new \
-         fields #[serde(default)]"
-    )]
+    #[error("the new module cannot read the data: {0}")]
     UnreadableData(String),
     /// The module sets timers again and again for the same time, so time cannot advance.
     #[error("{fired} timers fired within {advanced_us} us, and more are due")]
@@ -236,6 +233,10 @@ pub enum StartError {
         /// The reason as a value.
         why: Box<NotActivated>,
     },
+    /// A cluster would refuse the upgrade, because the new module would lose stored data, or read it with
+    /// another meaning. The text names each place and its remedy.
+    #[error("the new module would lose or change stored data:{0}")]
+    LosesData(String),
     /// The file is not a valid snapshot, or does not fit the module.
     #[error("cannot use the snapshot: {0}")]
     Snapshot(String),

@@ -4,7 +4,7 @@
 //! a second time to the same data, in other instances of the module. Both runs must have equal
 //! results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -141,6 +141,10 @@ pub struct SimMachine {
     calls: u64,
     logged: Vec<(Level, String)>,
     failed_hooks: Vec<FailedHook>,
+    /// See [`SimMachine::accept_change`].
+    accepted: Vec<String>,
+    /// During an upgrade, the keys that it has written.
+    written: Option<BTreeSet<Vec<u8>>>,
 }
 
 impl fmt::Debug for SimMachine {
@@ -216,6 +220,8 @@ impl SimMachine {
             calls: 0,
             logged: Vec::new(),
             failed_hooks: Vec::new(),
+            accepted: Vec::new(),
+            written: None,
         }
     }
 
@@ -400,6 +406,9 @@ impl SimMachine {
     fn commit(&mut self, index: u64, operation: &AppliedOperation) {
         let applied = &operation.applied;
         Arc::make_mut(&mut self.state).write(applied.writes.clone());
+        if let Some(written) = &mut self.written {
+            written.extend(applied.writes.keys().cloned());
+        }
         self.index = index;
         self.now_us = applied.time_us;
         for event in &applied.events {

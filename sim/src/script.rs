@@ -297,7 +297,9 @@ impl Runner<'_> {
         match (self.machine.upgrade(&code, &step.argument.0), step.fails) {
             (Ok(()), false) => Ok(String::new()),
             (Ok(()), true) => Err(StepError::unexpected("a failure", "success")),
-            (Err(StartError::NotActivated { text, .. }), true) => Ok(text),
+            (Err(StartError::NotActivated { text, .. } | StartError::LosesData(text)), true) => {
+                Ok(text)
+            }
             (Err(error), _) => Err(StepError::unexpected("success", error.to_string())),
         }
     }

@@ -339,6 +339,12 @@ impl<M> Sim<M> {
         expect_sound(self.machine.payload_to_json(kind, payload))
     }
 
+    /// Lets later upgrades lose or reinterpret the data at `place`, such as `"cards.remark"`, as
+    /// `quorate module deploy --accept` does.
+    pub fn accept_change(&mut self, place: &str) {
+        self.machine.accept_change(place);
+    }
+
     /// Upgrades to the WebAssembly module in a file, as a cluster does: checks the module, migrates
     /// the data, and activates the module. `N` defines the types of its payloads.
     ///

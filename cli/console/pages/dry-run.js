@@ -86,6 +86,7 @@ export function dataWarnings(check) {
   const lines = [
     !check.complete && `Only ${count(check.values)} of the stored values were checked.`,
     check.unlisted.length > 0 && `These collections were not checked: ${check.unlisted.join(", ")}`,
+    ...(check.warnings ?? []),
   ];
   return lines.filter((line) => line !== false);
 }

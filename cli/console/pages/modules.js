@@ -90,7 +90,7 @@ class Deployment {
     /** @param {string} impact */
     const clients = (impact) =>
       changes.filter((it) => it.impact === impact).map(({ place, text }) => `Clients: ${place} ${text}`);
-    const problems = [...clients("breaks"), ...(data?.error ? [`Data: ${data.error}`] : [])];
+    const problems = [...clients("breaks"), ...dataProblems(data)];
     const warnings = [...clients("may-break"), ...dataWarnings(data)];
     const [active, before] = [overview.active, module.hash].map((hash) => lastActivation(overview, hash));
     const [from, to] = [active?.["state-version"], module["state-version"]];
@@ -105,16 +105,20 @@ class Deployment {
       problems.length > 0 && notice("bad", list(problems)),
       warnings.length > 0 && notice("warning", list(warnings)),
     );
-    return agrees ? this.#activate(module, overview.active) : this.#say("Nothing was changed.");
+    if (!agrees) return this.#say("Nothing was changed.");
+    // Only a leader that refuses such a module by itself knows these options.
+    const accept = data?.changes?.map(({ place }) => place);
+    return this.#activate(module, overview.active, data?.hint ? { "skip-data-check": true } : { accept });
   }
 
   /**
    * @param {ModuleName} module
    * @param {string | null} expected
+   * @param {object} [consent] The options for the changes of the data that the user has agreed to.
    */
-  async #activate(module, expected) {
+  async #activate(module, expected, consent) {
     this.#say(`The nodes activate ${moduleName(module)}.`);
-    const { index, outcome } = await this.#whenCompiled(module.hash, "activate", expected);
+    const { index, outcome } = await this.#whenCompiled(module.hash, "activate", expected, consent);
     const aborted = outcome === "migration-aborted" && "The migration was aborted. ";
     const text = `${moduleName(module)} is active, as of log entry ${count(index)}.`;
     this.output.replaceChildren(notice("good", aborted, text));
@@ -125,12 +129,13 @@ class Deployment {
    * @param {string} hash
    * @param {"check" | "activate"} action
    * @param {string | null} expected
+   * @param {object} [consent]
    */
-  async #whenCompiled(hash, action, expected) {
+  async #whenCompiled(hash, action, expected, consent) {
     const end = performance.now() + COMPILE_MS;
     for (;;) {
       try {
-        const options = { expected, "wait-ms": 1000 };
+        const options = { expected, "wait-ms": 1000, ...consent };
         return await postToNode(this.cluster.leaderId(), `/v1/modules/${hash}/${action}`, options);
       } catch (error) {
         if (!hasCode(error, "module-not-ready") || performance.now() > end) throw error;
@@ -139,6 +144,13 @@ class Deployment {
       if (!this.output.isConnected && action === "check") throw new Error("the user has left the page");
     }
   }
+}
+
+/** @param {ModuleCheck["data"]} data */
+function dataProblems(data) {
+  if (data?.changes)
+    return data.changes.map(({ place, text, remedy }) => `Data: ${place}: ${text} (${remedy})`);
+  return data?.error ? [`Data: ${data.error}${data.hint ? ` (${data.hint})` : ""}`] : [];
 }
 
 /**

@@ -51,7 +51,10 @@ pub(crate) struct ActivationArgs {
     /// Activate the module even if clients of the active one do not work with it
     #[arg(long)]
     pub(crate) break_clients: bool,
-    /// Activate the module even if it cannot read the stored data
+    /// Activate the module even if it loses or reinterprets the data there, such as cards.remark
+    #[arg(long, value_name = "PLACE")]
+    pub(crate) accept: Vec<String>,
+    /// Neither decode the stored data nor compare its types
     #[arg(long)]
     pub(crate) skip_data_check: bool,
 }
@@ -110,7 +113,7 @@ impl<'a> Deployment<'a> {
         self.activate(mode, expected, output).await
     }
 
-    /// Refuses a module that would break the clients of the active one, or that cannot read the data,
+    /// Refuses a module that would break the clients of the active one, or that does not keep the data,
     /// unless the user allows it. Returns the changes for clients.
     async fn check(
         &mut self,
@@ -124,7 +127,7 @@ impl<'a> Deployment<'a> {
         };
         let CheckReport { changes, data } =
             match self.when_ready(request, deadline, UnconfirmedPolicy::Retry, check).await {
-                Err(error) if error.slug() == Slug::NodeTooOld => {
+                Err(error) if error.slug() == Slug::NodeTooOld && request.accept.is_empty() => {
                     self.compare_schemas(request.expected.as_deref(), &module.hash).await?
                 }
                 report => report?,
@@ -183,6 +186,7 @@ impl<'a> Deployment<'a> {
             expected,
             force: self.args.force,
             argument: (!self.argument.is_empty()).then(|| hex::encode(&self.argument)),
+            accept: self.args.accept.clone(),
             ..ActivationOptions::default()
         };
         let deadline = Instant::now() + self.args.wait;
@@ -290,13 +294,33 @@ fn judge_clients(module: &str, changes: &[Change], may_break: bool) -> Result<()
     Ok(())
 }
 
-fn judge_data(module: &str, check: &DataCheckReport) -> Result<()> {
-    if let Some(error) = &check.error {
+/// Returns the refusal of a module that cannot read the data, or that would lose or reinterpret some.
+pub(crate) fn data_problem(module: &str, check: &DataCheckReport) -> Option<CliError> {
+    let error = check.error.as_ref()?;
+    let Some(first) = check.changes.first() else {
         let text = format!("{module} cannot read the data: {}", one_line(error));
-        return Err(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text).hint(
-            "give new fields #[serde(default)], or increase the state version and convert all values\n\
-             in a migration; or deploy it anyway with --skip-data-check",
-        ));
+        let hint = check.hint.as_deref().unwrap_or(
+            "give new fields a default, or increase the state version, and convert all values in a migration",
+        );
+        let error = CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text);
+        return Some(
+            error.hint(format!("{}\n--skip-data-check deploys it anyway", one_line(hint))),
+        );
+    };
+    let mut text = format!("{module} would lose or change stored data");
+    for change in &check.changes {
+        text += &format!("\n  {}\n    {}", one_line(&change.to_string()), one_line(&change.remedy));
+    }
+    let hint = format!("if you want this, name each place: --accept '{}'", one_line(&first.place));
+    Some(CliError::new(Exit::MODULE_REJECTED, Slug::ModuleLosesData, text).hint(hint))
+}
+
+fn judge_data(module: &str, check: &DataCheckReport) -> Result<()> {
+    if let Some(problem) = data_problem(module, check) {
+        return Err(problem);
+    }
+    for warning in &check.warnings {
+        eprintln!("warning: {}", one_line(warning));
     }
     if !check.complete {
         let checked = match check.values {

@@ -52,6 +52,7 @@ slugs! {
     ModuleInitFailed = "module-init-failed",
     ModuleDataTooLarge = "module-data-too-large",
     ModuleDataUnreadable = "module-data-unreadable",
+    ModuleLosesData = "module-loses-data",
     ModuleIncomplete = "module-incomplete",
     ModuleAnswersDiffer = "module-answers-differ",
     ModuleMigrationAborted = "module-migration-aborted",

@@ -5,6 +5,8 @@
 mod conversions;
 mod data_check;
 mod handled_errors;
+mod lost_data;
+mod random_changes;
 mod tables;
 mod typescript;
 mod workers;

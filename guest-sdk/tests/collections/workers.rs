@@ -191,7 +191,7 @@ fn worker_that_is_older_than_the_collection_gets_jobs_if_the_module_accepts_it()
 
 #[test]
 fn sessions_that_ended_during_a_rollback_are_removed() {
-    let mut sim = Sim::native::<Queue>();
+    let mut sim = Sim::native::<Before>().upgrade_to::<Queue>(b"").unwrap();
     let sessions = [(); 5].map(|()| sim.session(WORKER));
     for (key, session) in (0..).zip(sessions) {
         sim.by(session).lock(key, 0).unwrap();
@@ -209,7 +209,7 @@ fn sessions_that_ended_during_a_rollback_are_removed() {
 
 #[test]
 fn jobs_continue_although_another_version_got_their_timers() {
-    let mut sim = Sim::native::<Queue>();
+    let mut sim = Sim::native::<Before>().upgrade_to::<Queue>(b"").unwrap();
     let worker = sim.session(WORKER);
     // One operation cannot restart the timers of all these jobs.
     for _ in 0..3 {

@@ -1,5 +1,6 @@
 //! Activates modules: the first one, upgrades, and dry runs of migrations.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use quorate_core::apply::{MIGRATION_STEPS_MAX, check_migration_step};
@@ -9,13 +10,16 @@ use quorate_core::entry::{CHUNK_BYTES_MAX, Operation};
 use quorate_core::keys;
 use quorate_core::limits::Limits;
 use quorate_core::memory::InMemoryState;
-use quorate_core::module::{Export, Manifest, ModuleRejection, ModuleReturn, Modules as _, Trap};
+use quorate_core::module::{
+    Export, Manifest, ModuleHash, ModuleRejection, ModuleReturn, Modules as _, Trap,
+};
 use quorate_core::module_input::{CallHeader, tag};
 use quorate_core::query;
 use quorate_core::records::NotActivated;
 use quorate_core::result::{OperationResult, Response};
 use quorate_core::stored_modules::hash_of;
 use quorate_guest::native::ExportedModule;
+use quorate_upgrade::Upgrade;
 
 use super::{SimMachine, SimResult, clients, failure_of};
 use crate::builder;
@@ -89,12 +93,21 @@ impl SimMachine {
     ///
     /// # Errors
     /// [`StartError::NotActivated`]. The old module stays active, and its data is unchanged.
-    /// [`Problem::UnreadableData`] if the new module cannot decode all values.
+    /// [`StartError::LosesData`] likewise. [`Problem::UnreadableData`] if the new module cannot decode all values.
     pub fn upgrade(&mut self, code: &[u8], argument: &[u8]) -> Result<(), StartError> {
         let before = Arc::clone(&self.state);
         let is_stored = before.0.contains_key(&keys::module(hash_of(code)));
-        let Err(error) = self.activate(code, argument) else {
-            return Ok(self.check_data()?);
+        let clients = self.clients.clone();
+        self.written = Some(BTreeSet::new());
+        let activated = self.activate(code, argument);
+        let written = self.written.take().unwrap_or_default();
+        let Err(error) = activated else {
+            let checked = self.compare_data(&before, hash_of(code), &written);
+            if let Err(StartError::LosesData(_)) = checked {
+                // A cluster tries the activation on a copy.
+                (self.state, self.clients) = (before, clients);
+            }
+            return checked;
         };
         if !is_stored {
             let hash = hash_of(code);
@@ -108,8 +121,42 @@ impl SimMachine {
         Err(error)
     }
 
-    /// Lets the active module decode its data, as a dry run does.
-    fn check_data(&self) -> Result<(), Problem> {
+    /// Lets later upgrades lose or reinterpret the data at `place`, such as `"cards.remark"`, as
+    /// `quorate module deploy --accept` does.
+    pub fn accept_change(&mut self, place: &str) {
+        self.accepted.push(place.to_owned());
+    }
+
+    /// Checks the data after the activation of the module `new`, which has written the keys `written`.
+    fn compare_data(
+        &self,
+        before: &InMemoryState,
+        new: ModuleHash,
+        written: &BTreeSet<Vec<u8>>,
+    ) -> Result<(), StartError> {
+        let upgrade = Upgrade {
+            modules: &*self.library,
+            limits: &self.limits.module,
+            new,
+            before,
+            after: &*self.state,
+            is_written: &|key| written.contains(key),
+            has_time: &|| true,
+        };
+        let compared = match self.decode_data()? {
+            Some(error) => Err(format!("{error}\n  hint: {}", upgrade.unreadable_hint()?)),
+            None => Ok(upgrade.compare()?),
+        };
+        // A module of an earlier release may trap at these calls.
+        self.library.take_notes();
+        let changes = compared.map_err(Problem::UnreadableData)?.changes;
+        let refused = changes.iter().filter(|change| !self.accepted.contains(&change.place));
+        let lines: String = refused.map(|it| format!("\n  {it}\n    {}", it.remedy)).collect();
+        if lines.is_empty() { Ok(()) } else { Err(StartError::LosesData(lines)) }
+    }
+
+    /// Lets the active module decode its data, as a dry run does. Returns its error.
+    fn decode_data(&self) -> Result<Option<String>, Problem> {
         let mut check = DataCheck::default();
         let (export, fuel) = (Export::CheckData, self.limits.module.fuel_per_command);
         loop {
@@ -118,7 +165,7 @@ impl SimMachine {
             let outcome = call.map_or(Err(Trap::NoSuchExport), |call| call.outcome);
             // A module may leave out the check.
             if outcome == Err(Trap::NoSuchExport) || !check.add(outcome) {
-                return check.error.map_or(Ok(()), |error| Err(Problem::UnreadableData(error)));
+                return Ok(check.error);
             }
         }
     }

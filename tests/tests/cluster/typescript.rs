@@ -1,6 +1,7 @@
 //! Modules in TypeScript. A debug build compiles QuickJS for half a minute. So the ordinary tests run only one
 //! module, the probe, and share its compiled code.
 
+mod changes;
 mod clusters;
 mod packages;
 pub(crate) mod project;

@@ -22,11 +22,12 @@ use crate::terminal::escape::one_line;
 use crate::terminal::output::print;
 
 /// A developer changes clients and module together, so a break is only a warning.
-const ACTIVATION: ActivationArgs = ActivationArgs {
+static ACTIVATION: ActivationArgs = ActivationArgs {
     argument: None,
     wait: Duration::from_secs(600),
     force: false,
     break_clients: true,
+    accept: Vec::new(),
     skip_data_check: false,
 };
 
@@ -165,6 +166,7 @@ impl<'a, P: Project> Watch<'a, P> {
             Slug::ModuleStateVersion => error.hint(
                 "to keep the data, add a migration from the running state version (docs/upgrading.md)",
             ),
+            Slug::ModuleLosesData => error.hint("to keep the data, change the code as above (docs/upgrading.md)"),
             _ => error.hint(
                 "the data does not fit the new code. To keep the data, change the code, or increase the\n\
                  state version and write a migration (docs/upgrading.md)",
@@ -212,7 +214,11 @@ fn concerns_data(error: &CliError) -> bool {
     use Slug::*;
     matches!(
         error.slug(),
-        ModuleDataUnreadable | ModuleStateVersion | ModuleMigrationFailed | ModuleName
+        ModuleDataUnreadable
+            | ModuleLosesData
+            | ModuleStateVersion
+            | ModuleMigrationFailed
+            | ModuleName
     )
 }
 

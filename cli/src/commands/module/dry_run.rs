@@ -9,6 +9,7 @@ use quorate_node::modules::{
 };
 
 use crate::client::admin_api::AdminClient;
+use crate::client::deployment::{ActivationArgs, data_problem};
 use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
@@ -19,22 +20,22 @@ use crate::terminal::output::{format_fields, print_result, short_hash};
 const OTHER_PARTS_TIME: Duration = Duration::from_secs(60);
 
 /// Lets the leader try the module, and prints the report. The check of the data may take
-/// `check_time`.
+/// `args.wait`.
 pub(super) async fn run(
     leader: &mut LeaderClient<'_>,
     code: &Bytes,
     mode: Mode,
     argument: &[u8],
-    check_time: Duration,
+    args: &ActivationArgs,
     options: &GlobalArgs,
 ) -> Result {
     let post = async |admin: AdminClient| {
         admin
             .until(admin.deadline + OTHER_PARTS_TIME)
-            .dry_run(code, mode, argument, check_time)
+            .dry_run(code, mode, argument, args.wait)
             .await
     };
-    let report = leader.request(UnconfirmedPolicy::Retry, post).await.map_err(|error| {
+    let mut report = leader.request(UnconfirmedPolicy::Retry, post).await.map_err(|error| {
         match error.slug() {
             // The same exit code as for a failed migration.
             Slug::ModuleName | Slug::ModuleNotEmpty | Slug::ModuleStateVersion => {
@@ -43,6 +44,9 @@ pub(super) async fn run(
             _ => error,
         }
     })?;
+    if let Some(check) = &mut report.data_check {
+        check.accept(&args.accept);
+    }
     print_result(&report, format_report, options)?;
     match problem(&report) {
         Some(error) => Err(error),
@@ -65,18 +69,11 @@ pub(crate) fn problem(report: &DryRunReport) -> Option<CliError> {
         let message = failed.message.clone().unwrap_or_default();
         return Some(CliError::new(exit, slug, message).hint("the cluster is unchanged"));
     }
-    if let Some(error) = report.data_check.as_ref().and_then(|check| check.error.as_ref()) {
-        let text = format!("the new module cannot read the data: {error}");
-        let hint = match report.transition {
-            Transition::Unchanged => {
-                "increase STATE_VERSION and write a migration, or give new fields #[serde(default)]"
-            }
-            _ => "correct the migration, which does not convert all values",
-        };
-        let error = CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text);
-        return Some(error.hint(hint));
+    let check = report.data_check.as_ref();
+    if let Some(problem) = check.and_then(|check| data_problem("the new module", check)) {
+        return Some(problem);
     }
-    if let Some(check) = report.data_check.as_ref().filter(|check| !check.complete) {
+    if let Some(check) = check.filter(|check| !check.complete) {
         let text = format!("there was only time to check {} of the stored values", check.values);
         let error = CliError::new(Exit::REFUSED, Slug::ModuleDryRunUnfinished, text);
         return Some(error.hint("give the check more time with --wait, at most 4m"));
@@ -157,19 +154,22 @@ fn add_migration(migration: &MigrationReport, fields: &mut Vec<(&'static str, St
 }
 
 fn add_data_check(check: Option<&DataCheckReport>, fields: &mut Vec<(&'static str, String)>) {
-    let Some(DataCheckReport { values, error, unlisted, complete }) = check else {
+    let Some(DataCheckReport { values, error, unlisted, complete, changes, warnings, .. }) = check
+    else {
         let text = "not checked, because the module does not export quorate_check_data";
         fields.push(("values", text.to_owned()));
         return;
     };
     let result = match error {
-        Some(error) => format!("NOT READABLE: {error}"),
-        None if *complete => format!("{values} can be read by the new module"),
-        None => format!("{values} can be read by the new module; there was no time for the others"),
+        Some(error) if changes.is_empty() => format!("NOT READABLE: {error}"),
+        _ if *complete => format!("{values} can be read by the new module"),
+        _ => format!("{values} can be read by the new module; there was no time for the others"),
     };
     fields.push(("values", result));
+    fields.extend(changes.iter().map(|change| ("", format!("NOT KEPT: {change}"))));
+    fields.extend(warnings.iter().map(|warning| ("", warning.clone())));
     if !unlisted.is_empty() {
-        let text = format!("not checked, because COLLECTIONS lacks them: {}", unlisted.join(", "));
+        let text = format!("not checked, because the module lacks them: {}", unlisted.join(", "));
         fields.push(("", text));
     }
 }

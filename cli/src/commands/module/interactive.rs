@@ -38,7 +38,7 @@ enum Step {
     Call(Message),
     Query(Message),
     Advance { milliseconds: u64 },
-    Upgrade { module: PathBuf, argument: Option<String> },
+    Upgrade { module: PathBuf, argument: Option<String>, accept: Option<Vec<String>> },
     Session { capabilities: Option<BTreeMap<String, String>>, timeout: Option<u64> },
     Close { session: SessionHex },
     Expire { session: SessionHex },
@@ -140,10 +140,6 @@ impl From<Problem> for Outcome {
                 "the module is not deterministic: {divergence}\n  hint: a handler must not change a \
                  top-level variable, which a node forgets at any time; keep the data in a collection"
             ),
-            Problem::UnreadableData(text) => format!(
-                "the new module cannot read the data: {text}\n  hint: increase the state version \
-                 and migrate the data, or make new fields optional"
-            ),
             other => other.to_string(),
         })
     }
@@ -153,6 +149,9 @@ impl From<StartError> for Outcome {
     fn from(error: StartError) -> Self {
         match error {
             StartError::NotActivated { slug, text, .. } => Self::NotActivated { slug, text },
+            StartError::LosesData(_) => {
+                Self::NotActivated { slug: "module-loses-data", text: error.to_string() }
+            }
             StartError::Problem(problem) => problem.into(),
             other => Self::Problem(other.to_string()),
         }
@@ -248,7 +247,8 @@ impl Simulation {
             Step::Call(message) => self.send(&message, PayloadKind::Command),
             Step::Query(message) => self.send(&message, PayloadKind::Query),
             Step::Advance { milliseconds } => self.advance(Duration::from_millis(milliseconds)),
-            Step::Upgrade { module, argument } => {
+            Step::Upgrade { module, argument, accept } => {
+                accept.iter().flatten().for_each(|place| machine.accept_change(place));
                 machine.upgrade(&read_module(&module)?, argument.unwrap_or_default().as_bytes())?;
                 Ok(Value::Null)
             }

@@ -118,7 +118,8 @@ pub(super) async fn check(
     JsonBody(options): JsonBody<ActivationOptions>,
 ) -> Result<Json<CheckReport>, HttpError> {
     let request = activation_request(&hash, &options)?;
-    Ok(Json(admin.group()?.modules().check(&request, params.data != Some(false)).await?))
+    let checks_data = params.data != Some(false) && !options.skip_data_check;
+    Ok(Json(admin.group()?.modules().check(&request, checks_data, &options.accept).await?))
 }
 
 fn activation_request(
@@ -150,7 +151,11 @@ pub(super) async fn activate(
     JsonBody(options): JsonBody<ActivationOptions>,
 ) -> Result<Json<ActivatedModuleInfo>, HttpError> {
     let request = activation_request(&hash, &options)?;
-    let activated = admin.group()?.modules().activate(&request).await?;
+    let modules = admin.group()?.modules();
+    if !options.skip_data_check {
+        modules.refuse_loss_of_data(&request, &options.accept).await?;
+    }
+    let activated = modules.activate(&request).await?;
     Ok(Json(ActivatedModuleInfo {
         hash: activated.hash.to_string(),
         index: activated.index,
@@ -249,6 +254,8 @@ impl From<Error> for HttpError {
             | Error::OtherName { .. }
             | Error::NotEmpty { .. }
             | Error::NoMigration { .. }
+            | Error::DataUnreadable(_)
+            | Error::LosesData(_)
             | Error::Migrating
             | Error::MigrationAborted
             | Error::NotActivated(_) => StatusCode::CONFLICT,

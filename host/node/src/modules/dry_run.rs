@@ -40,6 +40,7 @@ use super::log::{FailedActivation, ModuleLog};
 use super::manager::{ManagerDeps, ModuleManager};
 use crate::admin::api::{DryRunReport, MigrationOutcome, MigrationReport, Mode, Transition};
 pub use added_fields::AddedFields;
+pub(super) use check::PassedCheck;
 use replay::ReplayComparison;
 pub use replay::address_to;
 use scratch_state::ScratchState;
@@ -217,7 +218,8 @@ impl<'a> DryRun<'a> {
         let dry_run = DryRun::new(deps, candidate, caller).await?;
         let view = deps.state.view();
         let index = view.applied_index();
-        let (migration, newest) = dry_run.migrate(view, index).await?;
+        let copy = dry_run.copy_with_module(view);
+        let (migration, newest) = dry_run.migrate(&copy, index).await?;
         let has_migrated = migration.outcome == MigrationOutcome::Success;
         report.migration = Some(migration);
         if !has_migrated {
@@ -228,6 +230,11 @@ impl<'a> DryRun<'a> {
             report.replay = Some(dry_run.replay_since_flush().await?);
         }
         report.data_check = dry_run.check_data(newest.new_state(), DataCheck::default()).await?;
+        if let Some(check) = &mut report.data_check
+            && matches!(candidate.operation, Operation::Activate { .. })
+        {
+            dry_run.compare_data(&copy, check)?;
+        }
         if let Some(replay) = &mut report.replay
             && replay.diverged_at.is_none()
         {
@@ -257,20 +264,19 @@ impl<'a> DryRun<'a> {
         self.caller.is_closed()
     }
 
-    /// Activates the module on a copy of `view`, whose newest entry is `index`. Also returns the
+    /// Activates the module on `copy`, whose newest entry is `index`. Also returns the
     /// state with the active and with the new module.
     ///
     /// # Errors
     /// [`Error::Migrating`] if the state is being migrated to another module.
     async fn migrate(
         &self,
-        view: Arc<dyn StateView>,
+        copy: &Arc<ScratchState>,
         index: u64,
     ) -> Result<(MigrationReport, ReplayComparison<'_>), Error> {
-        let copy = self.copy_with_module(Arc::clone(&view));
-        let states = ReplayComparison::new(self, Arc::clone(&view), Arc::clone(&copy))?;
+        let states = ReplayComparison::new(self, Arc::clone(copy.base()), Arc::clone(copy))?;
         let started = self.deps.driver.now();
-        let activation = self.activate(&copy).await?;
+        let activation = self.activate(copy).await?;
         let took = self.deps.driver.now().saturating_duration_since(started);
         let mut report = MigrationReport {
             as_of: index,
@@ -287,7 +293,7 @@ impl<'a> DryRun<'a> {
                     report.outcome = MigrationOutcome::Failed(why.slug().to_owned());
                     report.message = Some(self.explain(why));
                 }
-                self.measure(&*view, &copy, &mut report)?;
+                self.measure(&**copy.base(), copy, &mut report)?;
             }
             TrialActivation::Unfinished { steps, bytes } => {
                 report.outcome = MigrationOutcome::Failed("module-dry-run-unfinished".to_owned());

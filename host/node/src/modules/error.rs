@@ -49,6 +49,10 @@ pub enum Error {
         /// State version of the module.
         to: u32,
     },
+    #[error("the module cannot read the data: {0}")]
+    DataUnreadable(String),
+    #[error("the module would lose or change stored data: {0}")]
+    LosesData(String),
     #[error("the data is being migrated")]
     Migrating,
     /// An operator aborted the migration, or it failed and this node did not see why.
@@ -173,6 +177,8 @@ impl Error {
             Self::OtherName { .. } => "module-name",
             Self::NotEmpty { .. } => "module-not-empty",
             Self::NoMigration { .. } => "module-state-version",
+            Self::DataUnreadable(_) => "module-data-unreadable",
+            Self::LosesData(_) => "module-loses-data",
             Self::Migrating => "module-migrating",
             Self::MigrationAborted => "module-migration-aborted",
             Self::NotReady(_) => "module-not-ready",
@@ -202,9 +208,11 @@ impl Error {
                 "`--mode upgrade` keeps the data, `--mode reinstall` deletes it"
             }
             Self::NoMigration { .. } => {
-                "implement `Module::migrate` for the data's state version, and add that version to \
-                 MIGRATES_FROM"
+                "add a migration from the data's state version to the new module, or for a rollback one \
+                 back from the active module (docs/upgrading.md)"
             }
+            Self::DataUnreadable(_) => "the option `skip-data-check` activates it anyway",
+            Self::LosesData(_) => "the option `accept` lists the places that may change",
             Self::Migrating => {
                 "wait for the end of the migration (`quorate module list`), or abort it (`quorate \
                  module rollback`)"

@@ -20,6 +20,7 @@ use quorate_storage::log::LogStore;
 use quorate_storage::skips::Skips;
 use quorate_storage::state::StateStore;
 
+use super::dry_run::PassedCheck;
 use super::error::Error;
 use super::loader::Loader;
 use super::log::ModuleLog;
@@ -41,6 +42,7 @@ pub struct ModuleManager {
     /// Modules that clients of this node uploaded or activated lately. They are not removed to make
     /// room for others.
     in_use: Arc<Mutex<BTreeMap<ModuleHash, Instant>>>,
+    pub(super) passed_checks: Arc<Mutex<Vec<(PassedCheck, Instant)>>>,
 }
 
 /// The parts of the node that a [`ModuleManager`] works with.
@@ -69,6 +71,7 @@ impl ModuleManager {
             check_turn: Arc::default(),
             activation_turn: Arc::default(),
             in_use: Arc::default(),
+            passed_checks: Arc::default(),
         }
     }
 

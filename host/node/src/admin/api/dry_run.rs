@@ -1,6 +1,7 @@
 //! The reports of a dry run, and of the check before an activation.
 
 use quorate_schema::Change;
+pub use quorate_upgrade::DataChange;
 use serde::{Deserialize, Serialize};
 
 use crate::text;
@@ -106,13 +107,39 @@ pub struct DataCheckReport {
     /// Number of values that the module decoded.
     #[serde(with = "text")]
     pub values: u64,
-    /// The first value that it cannot decode.
+    /// The first value that it cannot decode, or else a summary of `changes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Collections that the module does not list, so that their values were not decoded. At most 20.
     pub unlisted: Vec<String>,
-    /// False if the check failed or took too long.
+    /// False if the decoding failed, or if the check took too long.
     pub complete: bool,
+    /// The remedy for a value that cannot be decoded, in the module's language.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// Data that the module would lose, or read with another meaning.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<DataChange>,
+    /// Says what was not compared with the active module.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+impl DataCheckReport {
+    /// Also sets `error`, because clients of release 0.1.2 refuse a module only for that.
+    pub fn set_changes(&mut self, changes: Vec<DataChange>) {
+        let lines: Vec<_> = changes.iter().map(|it| format!("{it} ({})", it.remedy)).collect();
+        self.error = (!lines.is_empty()).then(|| lines.join("; "));
+        self.changes = changes;
+    }
+
+    /// Removes the changes at these places.
+    pub fn accept(&mut self, places: &[String]) {
+        if !self.changes.is_empty() {
+            let refused = self.changes.iter().filter(|change| !places.contains(&change.place));
+            self.set_changes(refused.cloned().collect());
+        }
+    }
 }
 
 /// Compares the answers of the active (`was`) and the new module (`would`).

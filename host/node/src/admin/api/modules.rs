@@ -169,6 +169,12 @@ pub struct ActivationOptions {
     /// The argument of `quorate_init` or `quorate_migrate`, in hexadecimal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub argument: Option<String>,
+    /// Places, such as `cards.remark`, whose data the module may lose or reinterpret.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub accept: Vec<String>,
+    /// Neither decodes the data nor compares its types.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub skip_data_check: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! The check before an activation: does a module break clients, and can it read the data?
+//! The check before an activation: does a module break clients, and does it keep the data?
 //!
 //! Every deployment runs it, so it is the part of a dry run that fits into a few seconds.
 
@@ -6,29 +6,79 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::MutexGuard;
 use quorate_core::context::CallContext;
 use quorate_core::data_check::DataCheck;
 use quorate_core::module::{Export, Instance, Manifest, ModuleHash, ModuleReturn, Modules as _};
 use quorate_core::query;
-use quorate_core::records::{MigrationDirection, MigrationPhase};
+use quorate_core::records::{ActiveModule, MigrationDirection, MigrationPhase};
 use quorate_core::result::OperationResult;
 use quorate_core::state::Fault;
+use quorate_runtime::drive::Instant;
 use quorate_schema::{Change, Converter, Interface, Kind, Schema};
 
-use super::{DryRun, DryRunCandidate, TrialActivation};
+use super::{DryRun, DryRunCandidate, ScratchState, TrialActivation};
 use crate::admin::api::{CheckReport, DataCheckReport};
 use crate::modules::activation::ActivationMethod;
 use crate::modules::{ActivationRequest, Error, ModuleManager};
 
 /// Time for the migration on a copy of the data.
 const MIGRATION_TIME: Duration = Duration::from_secs(3);
-/// Time for decoding all values, and again for a sample of each collection that was not reached.
+/// Time for decoding all values, again for a sample of each collection that was not reached, and again for
+/// comparing the rows.
 const DECODING_TIME: Duration = Duration::from_secs(2);
 /// Fuel for converting one example of a payload.
 const CONVERSION_FUEL: u64 = 50_000_000;
+/// Time for which an activation relies on an earlier check.
+const PASSED_TIME: Duration = Duration::from_secs(60);
+
+/// An activation whose data a client has checked without a refusal, or has chosen not to check. Clients of
+/// release 0.1.2 have no other way to skip the check.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::modules) struct PassedCheck {
+    /// The entry that activated the module to be replaced.
+    since: u64,
+    hash: ModuleHash,
+    argument: Vec<u8>,
+}
+
+impl PassedCheck {
+    fn new(active: &ActiveModule, request: &ActivationRequest) -> Self {
+        Self { since: active.index, hash: request.hash, argument: request.argument.clone() }
+    }
+}
 
 impl ModuleManager {
-    /// Checks a stored module once the nodes have compiled it. Changes nothing. Cancel-safe.
+    /// Checks the data before an activation, unless a client has just done that. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`Error::DataUnreadable`], [`Error::LosesData`], and those of [`ModuleManager::check`].
+    pub async fn refuse_loss_of_data(
+        &self,
+        request: &ActivationRequest,
+        accepted: &[String],
+    ) -> Result<(), Error> {
+        let wanted = self.active_module()?.map(|active| PassedCheck::new(&active, request));
+        if self.recent_checks().iter().any(|(passed, _)| Some(passed) == wanted.as_ref()) {
+            return Ok(());
+        }
+        match self.check(request, true, accepted).await?.data {
+            Some(DataCheckReport { error: Some(error), hint: Some(hint), .. }) => {
+                Err(Error::DataUnreadable(format!("{error} ({hint})")))
+            }
+            Some(DataCheckReport { error: Some(error), .. }) => Err(Error::LosesData(error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn recent_checks(&self) -> MutexGuard<'_, Vec<(PassedCheck, Instant)>> {
+        let (now, mut checks) = (self.deps.driver.now(), self.passed_checks.lock());
+        checks.retain(|(_, at)| now.saturating_duration_since(*at) < PASSED_TIME);
+        checks
+    }
+
+    /// Checks a stored module once the nodes have compiled it. Leaves out changes of the data at the places
+    /// `accepted`. Changes nothing. Cancel-safe.
     ///
     /// # Errors
     /// Those that [`ModuleManager::activate`] returns before it proposes anything.
@@ -36,6 +86,7 @@ impl ModuleManager {
         &self,
         request: &ActivationRequest,
         checks_data: bool,
+        accepted: &[String],
     ) -> Result<CheckReport, Error> {
         let hash = request.hash;
         self.mark_in_use(hash);
@@ -59,6 +110,7 @@ impl ModuleManager {
         let method = self.activation_method(request.mode, Some(&active), &manifest)?;
         self.wait_until_ready(hash, request.quorum, request.wait).await?;
 
+        let passed = PassedCheck::new(&active, request);
         let old = Version { hash: active.hash, manifest: active.manifest.clone() };
         let old_code = self.code(active.hash).await?;
         let candidate = DryRunCandidate {
@@ -73,7 +125,7 @@ impl ModuleManager {
         };
         let turn = Arc::clone(&self.check_turn).lock_owned().await;
         let deps = Arc::clone(&self.deps);
-        self.on_own_thread(turn, move |caller| async move {
+        let checking = self.on_own_thread(turn, move |caller| async move {
             let dry_run = DryRun::new(&deps, &candidate, &caller).await?;
             let mut report = CheckReport::default();
             if checks_data && method == ActivationMethod::Change {
@@ -85,8 +137,18 @@ impl ModuleManager {
                 report.changes = dry_run.changes((&old, &old_code), (&new, &candidate.code))?;
             }
             Ok(report)
-        })
-        .await
+        });
+        let mut report = checking.await?;
+        if let Some(data) = &mut report.data {
+            data.accept(accepted);
+        }
+        let is_refused = report.data.as_ref().is_some_and(|data| data.error.is_some());
+        let mut checks = self.recent_checks();
+        checks.retain(|(other, _)| *other != passed);
+        if method == ActivationMethod::Change && !is_refused {
+            checks.push((passed, self.deps.driver.now()));
+        }
+        Ok(report)
     }
 }
 
@@ -100,13 +162,14 @@ impl DryRun<'_> {
     /// too, and says why.
     async fn check_migrated_data(&self) -> Result<Option<DataCheckReport>, Error> {
         let copy = self.copy_with_module(self.deps.state.view());
+        let mut check = DataCheck::default();
         match self.activate(&copy).await? {
-            TrialActivation::Ended(applied) => match applied.results.first() {
-                Some(OperationResult::NotActivated(_)) => Ok(None),
-                _ => self.check_data(copy, DataCheck::default()).await,
-            },
+            TrialActivation::Ended(applied) => {
+                if let Some(OperationResult::NotActivated(_)) = applied.results.first() {
+                    return Ok(None);
+                }
+            }
             TrialActivation::Unfinished { .. } => {
-                let mut check = DataCheck::default();
                 match query::migration(&*copy)?.map(|it| (it.phase, it.direction)) {
                     Some((MigrationPhase::Undoing, _)) => return Ok(None),
                     // All values are in their new form. Only indexes may not be complete.
@@ -114,14 +177,25 @@ impl DryRun<'_> {
                         check.is_unprepared = true;
                     }
                     Some((MigrationPhase::Forward, _)) => {
-                        return Ok(Some(DataCheckReport::default()));
+                        return self.check_half_migrated_data(&copy).map(Some);
                     }
                     _ => {}
                 }
-                self.check_data(copy, check).await
             }
-            TrialActivation::Migrating => Err(Error::Migrating),
+            TrialActivation::Migrating => return Err(Error::Migrating),
         }
+        let Some(mut report) = self.check_data(copy.clone(), check).await? else { return Ok(None) };
+        self.compare_data(&copy, &mut report)?;
+        Ok(Some(report))
+    }
+
+    /// Names the changes that the rest of the migration has to cover.
+    fn check_half_migrated_data(&self, copy: &ScratchState) -> Result<DataCheckReport, Error> {
+        let mut half = DataCheckReport::default();
+        self.compare_data(copy, &mut half)?;
+        let warn = |change| format!("unless the rest of the migration converts it: {change}");
+        let warnings = half.changes.iter().map(warn).collect();
+        Ok(DataCheckReport { warnings, ..DataCheckReport::default() })
     }
 
     /// Compares two versions, each with its code.

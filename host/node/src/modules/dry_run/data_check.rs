@@ -1,4 +1,4 @@
-//! Lets the new module decode all its data during a dry run.
+//! Lets the new module decode all its data during a dry run, and compares what both modules read.
 //!
 //! If a type has changed and the state version has not, no migration fails. The replay notices it only if
 //! recent commands or queries read such a value.
@@ -9,9 +9,10 @@ use quorate_core::context::{Access, CallContext};
 use quorate_core::data_check::DataCheck;
 use quorate_core::module::{Export, Modules as _, Trap};
 use quorate_core::state::StateView;
+use quorate_upgrade::Upgrade;
 use tokio::task::yield_now;
 
-use super::DryRun;
+use super::{DryRun, ScratchState};
 use crate::admin::api::DataCheckReport;
 use crate::modules::error::Error;
 
@@ -59,7 +60,37 @@ impl DryRun<'_> {
             values: check.values,
             error: check.error,
             unlisted: check.unknown.into_iter().collect(),
+            ..DataCheckReport::default()
         }))
+    }
+
+    /// Adds the data that the module would lose or reinterpret after its activation on `copy`. If the module
+    /// cannot even decode the data, adds the remedy for that.
+    pub(super) fn compare_data(
+        &self,
+        copy: &ScratchState,
+        report: &mut DataCheckReport,
+    ) -> Result<(), Error> {
+        let deadline = self.deps.driver.now() + self.candidate.check_time;
+        let written = copy.written_keys();
+        let upgrade = Upgrade {
+            modules: &self.modules,
+            limits: &self.candidate.limits.module,
+            new: self.candidate.hash,
+            before: &**copy.base(),
+            after: copy,
+            is_written: &|key| written.contains(key),
+            has_time: &|| self.deps.driver.now() < deadline && !self.is_cancelled(),
+        };
+        if report.error.is_some() {
+            report.hint = Some(upgrade.unreadable_hint()?.to_owned());
+        } else {
+            let comparison = upgrade.compare()?;
+            report.set_changes(comparison.changes);
+            report.complete &= !comparison.is_unfinished;
+            report.warnings = comparison.warnings;
+        }
+        Ok(())
     }
 }
 

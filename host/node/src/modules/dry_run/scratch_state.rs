@@ -1,5 +1,6 @@
 //! A writable copy of the state in memory, for dry runs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -62,6 +63,15 @@ impl ScratchState {
         let writes = self.writes();
         let writes = writes.iter().filter(|(key, _)| key.first() == Some(&MODULE_DATA));
         writes.map(|(key, value)| (key.to_vec(), value.cloned())).collect()
+    }
+
+    pub(super) fn base(&self) -> &Arc<dyn StateView> {
+        &self.base
+    }
+
+    /// Returns the keys of all writes, including those to timers.
+    pub(super) fn written_keys(&self) -> BTreeSet<Vec<u8>> {
+        self.writes().iter().map(|(key, _)| key.to_vec()).collect()
     }
 
     pub(super) fn keys_read(&self) -> u64 {

@@ -1,0 +1,35 @@
+// Deployments that would lose data, and their remedies.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { simulate } from "quorate/test";
+import board1 from "./modules/board-1.ts";
+import board2 from "./modules/board-2.ts";
+
+async function filled() {
+  const sim = await simulate(board1, { module: "board-1" });
+  await sim.call.fill();
+  return sim;
+}
+
+test("a refusal names each place that is not dropped, its row, and a remedy in TypeScript", async () => {
+  const upgraded = (await filled()).upgrade(board2, { module: "board-2", argument: "forgetful" });
+  const refusal = await upgraded.then(() => "", String);
+  assert.deepEqual(refusal.match(/(?<=^ {2})\S+(?=:)/gm), ["ids", "cards.remark"]);
+  assert.match(
+    refusal,
+    /renameFrom\(cx, "ids"\).*at the key 12\n.*\.alias\("remark"\).*dropped: \["cards.remark"\]/s,
+  );
+});
+
+test("sequences, items, jobs and timers can be renamed", async () => {
+  const sim = await (await filled()).upgrade(board2, { module: "board-2" });
+  assert.deepEqual(await sim.call.look(), [2, "onwards", "hello"]);
+  const names = (await sim.data()).map(([key]) => key.split("\0")[0]);
+  assert.deepEqual([...new Set(names)], ["letters", "numbers", "slogan"]);
+  await sim.advance(1500);
+  assert.deepEqual(
+    (await sim.timers()).map(({ key }) => key),
+    ["deadlines\0\0\0\0\0\0\0\0\x0c"],
+  );
+});

@@ -1,0 +1,33 @@
+// The board with new names for everything. With the argument "forgetful", its migration ends early.
+
+import { command, defineModule, deleteCollection, item, jobs, map, sequence, t, timers } from "quorate";
+
+map("cards", t.uint(), t.object({ title: t.string() }));
+const numbers = sequence("numbers");
+const slogan = item("slogan", t.string());
+const deadlines = timers("deadlines", t.uint(), () => {}).alias("reminders");
+const letters = jobs("letters", t.object({ text: t.string() }), { capability: "mailer=v1" });
+
+export default defineModule({
+  stateVersion: 2,
+  dropped: ["motto"],
+  commands: {
+    look: command({
+      returns: t.json(),
+      handler(cx) {
+        deadlines.cancel(cx, 11);
+        return [numbers.next(cx), slogan.get(cx) ?? null, letters.get(cx, 1n)?.payload.text ?? null];
+      },
+    }),
+  },
+  migrateFrom: {
+    1(cx, { argument }) {
+      letters.renameFrom(cx, "mails");
+      letters.migrate(cx, t.string(), (text) => ({ text }));
+      if (argument === "forgetful") return;
+      deleteCollection(cx, "cards");
+      numbers.renameFrom(cx, "ids");
+      slogan.renameFrom(cx, "motto");
+    },
+  },
+});

@@ -1,0 +1,16 @@
+// Has the old type of each case in ../changes/cases.ts.
+
+import { command, defineModule, type KeyType, map } from "quorate";
+import { cases } from "../changes/cases.ts";
+
+const maps = cases.map(({ name, key, row }) => map(name, key.types[0] as KeyType<unknown>, row.types[0]));
+
+export default defineModule({
+  commands: {
+    fill: command({
+      handler(cx) {
+        for (const [at, { key, row }] of cases.entries()) maps[at]?.set(cx, key.value, row.value);
+      },
+    }),
+  },
+});

@@ -1,0 +1,263 @@
+//! Upgrades that would lose data, and their remedies.
+
+use std::time::Duration;
+
+use quorate_guest::native::{Export, ExportedModule, Host};
+use quorate_guest::prelude::*;
+use quorate_sim::Sim;
+
+#[derive(Serialize, Deserialize)]
+struct Card {
+    title: String,
+    remark: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Title {
+    title: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Ranked {
+    title: String,
+    remark: Option<String>,
+    #[serde(default)]
+    rank: u32,
+}
+
+const CARDS: Map<u32, Card> = Map::new("cards");
+const TITLES: Map<u32, Title> = Map::new("cards");
+const RANKED: Map<u32, Ranked> = Map::new("cards");
+const SIGNED_CARDS: Map<i32, Card> = Map::new("cards");
+const SIGNED_NOTES: Map<i32, Card> = Map::new("notes");
+const IDS: Sequence = Sequence::new("ids");
+const NUMBERS: Sequence = Sequence::new("numbers");
+const ID_ITEM: Item<u64> = Item::new("ids");
+const MAILS: Jobs<String> = Jobs::new("mails");
+const LETTERS: Jobs<Title> = Jobs::new("letters");
+const REMINDERS: Timers<u32> = Timers::new("reminders");
+const DEADLINES: Timers<u32> = Timers::new("deadlines").alias("reminders");
+const SIGNED_REMINDERS: Timers<i32> = Timers::new("reminders");
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct Request;
+
+impl<J> From<Job<J>> for Request {
+    fn from(_: Job<J>) -> Self {
+        Self
+    }
+}
+
+/// Defines a version with these options, timers and functions.
+macro_rules! version {
+    ($name:ident($($option:tt)*) $($timers:ident)? { $($function:tt)* }) => {
+        struct $name;
+
+        #[module(name = "board", request = Request, $($option)*)]
+        impl $name {
+            $(
+                #[timer($timers)]
+                fn remind(cx: &mut Context<Self>) -> Result<()> {
+                    log!(cx, Level::Info, "reminded");
+                    Ok(())
+                }
+            )?
+            $($function)*
+        }
+    };
+}
+
+version!(First(collections(CARDS, IDS, MAILS)) REMINDERS {
+    #[command]
+    fn fill(cx: &mut Context<Self>) -> Result<()> {
+        for (id, remark) in [(11, None), (12, Some("keep me".to_owned()))] {
+            CARDS.insert(cx, &id, &Card { title: "a".to_owned(), remark })?;
+            REMINDERS.set(cx, &id, cx.time().after(HOUR));
+        }
+        MAILS.submit(cx, Job::new("mailer=v1", "hello".to_owned()))?;
+        IDS.next(cx).map(drop)
+    }
+});
+version!(Bare(collections(TITLES)) {});
+version!(Dropping(collections(TITLES), dropped("cards.remark", "ids", "mails", "reminders")) {});
+version!(Retyped(collections(SIGNED_CARDS, ID_ITEM, MAILS)) SIGNED_REMINDERS {});
+version!(WithRank(collections(RANKED, IDS, MAILS, NUMBERS)) REMINDERS {
+    #[command]
+    fn rank(cx: &mut Context<Self>, rank: u32) -> Result<()> {
+        NUMBERS.next(cx)?;
+        RANKED.insert(cx, &11, &Ranked { title: "a".to_owned(), remark: None, rank })
+    }
+});
+version!(Renamed(state_version = 2, collections(NUMBERS, LETTERS)) DEADLINES {
+    #[migrate(from = 1)]
+    fn rename(cx: &mut Context<Self>) -> Result<()> {
+        cx.delete_collection("cards")?;
+        cx.rename_collection("ids", "numbers")?;
+        cx.rename_collection("mails", "letters")?;
+        LETTERS.migrate(cx, |title: String| Title { title })
+    }
+
+    #[command]
+    fn take_next(cx: &mut Context<Self>) -> Result<(u64, String)> {
+        DEADLINES.cancel(cx, &11);
+        Ok((NUMBERS.next(cx)?, LETTERS.get(cx, 1)?.unwrap().payload.title))
+    }
+});
+version!(HalfMigrated(state_version = 2, collections(TITLES, NUMBERS, MAILS)) REMINDERS {
+    #[migrate(from = 1)]
+    fn rename(cx: &mut Context<Self>) -> Result<()> {
+        cx.rename_collection("ids", "numbers")
+    }
+});
+version!(OnlyValues(state_version = 2, collections(SIGNED_CARDS, IDS, MAILS)) REMINDERS {
+    #[migrate(from = 1)]
+    fn convert(cx: &mut Context<Self>) -> Result<()> {
+        SIGNED_CARDS.migrate(cx, |card: Card| card)
+    }
+});
+version!(OnlyName(state_version = 2, collections(SIGNED_NOTES, IDS, MAILS)) REMINDERS {
+    #[migrate(from = 1)]
+    fn rename(cx: &mut Context<Self>) -> Result<()> {
+        cx.rename_collection("cards", "notes")
+    }
+});
+
+fn filled() -> Sim<First> {
+    let mut sim = Sim::native::<First>();
+    sim.fill().unwrap();
+    sim
+}
+
+/// Returns the refusal, after which nothing has changed.
+fn refusal<M: Module, N: ExportedModule>(sim: Sim<M>) -> String {
+    let before = sim.state();
+    let Err(failed) = sim.upgrade_to::<N>(b"") else { panic!("the upgrade was accepted") };
+    assert_eq!(failed.sim.state(), before);
+    failed.why.to_string()
+}
+
+/// Returns the lines of a refusal without the remedies.
+fn changes(refusal: &str) -> Vec<&str> {
+    refusal.lines().skip(1).step_by(2).map(str::trim).collect()
+}
+
+#[test]
+fn refusal_names_each_removed_place_and_its_remedy() {
+    let refusal = refusal::<_, Bare>(filled());
+    let expected = [
+        "ids: the collection has data, and the new module lacks it",
+        "mails: the collection has data, and the new module lacks it",
+        "reminders: such timers are set, and the new module would ignore them",
+        "cards.remark: the new module lacks this field, and would erase its values, at the key 12",
+    ];
+    assert_eq!(changes(&refusal), expected);
+    assert!(refusal.contains(r#"#[serde(alias = "remark")]"#), "{refusal}");
+    assert!(refusal.contains(r#"dropped("cards.remark")"#), "{refusal}");
+}
+
+#[test]
+fn dropped_data_needs_its_word_only_once() {
+    let sim = filled().upgrade_to::<Dropping>(b"").unwrap();
+    sim.upgrade_to::<Bare>(b"").unwrap();
+}
+
+#[test]
+fn empty_collections_may_change_in_any_way() {
+    let sim = Sim::native::<First>().upgrade_to::<Retyped>(b"").unwrap();
+    sim.upgrade_to::<Bare>(b"").unwrap();
+}
+
+#[test]
+fn changed_keys_and_kinds_are_refused() {
+    let expected = [
+        "cards: the key changes from u32 to i32, at the key 11",
+        "ids: the kind changes from sequence to item",
+        "reminders: the key changes from u32 to i32, at the key 11",
+    ];
+    assert_eq!(changes(&refusal::<_, Retyped>(filled())), expected);
+}
+
+#[test]
+fn rollback_is_refused_once_a_new_field_has_a_value() {
+    let with_rank = |rank| {
+        let mut sim = filled().upgrade_to::<WithRank>(b"").unwrap();
+        sim.rank(rank).unwrap();
+        sim
+    };
+    with_rank(0).upgrade_to::<First>(b"").unwrap();
+    let expected =
+        "cards.rank: the new module lacks this field, and would erase its values, at the key 11";
+    assert_eq!(changes(&refusal::<_, First>(with_rank(5))), [expected]);
+
+    let mut sim = with_rank(5);
+    sim.accept_change("cards.rank");
+    sim.upgrade_to::<First>(b"").unwrap();
+}
+
+#[test]
+fn sequences_jobs_and_timers_can_be_renamed() {
+    let mut sim = filled().upgrade_to::<Renamed>(b"").unwrap();
+    assert_eq!(sim.take_next(), Ok((2, "hello".to_owned())));
+    assert!(sim.state().keys().all(|key| key.starts_with(b"letters\0") || key == b"numbers\0"));
+    sim.advance(HOUR);
+    assert_eq!(sim.logged().iter().filter(|(_, line)| line == "reminded").count(), 1);
+}
+
+#[test]
+fn migration_covers_only_what_it_converts() {
+    for (refusal, expected) in [
+        (refusal::<_, HalfMigrated>(filled()), "cards.remark: the new module lacks this field"),
+        (refusal::<_, OnlyValues>(filled()), "cards: the key changes from u32 to i32"),
+        (refusal::<_, OnlyName>(filled()), "notes: the key changes from u32 to i32"),
+    ] {
+        assert!(matches!(changes(&refusal)[..], [only] if only.starts_with(expected)), "{refusal}");
+    }
+}
+
+/// `M` as the library of release 0.1.2 builds it, which ignores the tags from 16 on.
+struct Released<M>(M);
+
+impl<M: Module> Module for Released<M> {
+    const STATE_VERSION: u32 = M::STATE_VERSION;
+    type Codec = Json;
+    type Command = ();
+    type Response = ();
+    type Query = ();
+    type Answer = ();
+    type Request = ();
+
+    fn command(_: &mut Context<Self>, (): ()) -> Result<()> {
+        unreachable!("`__RUN` calls M")
+    }
+
+    fn query(_: &ReadContext, (): ()) -> Result<()> {
+        unreachable!("`__RUN` calls M")
+    }
+}
+
+impl<M: ExportedModule> ExportedModule for Released<M> {
+    const MANIFEST: &'static [u8] = M::MANIFEST;
+    const __RUN: fn(&dyn Host, Export, &[u8]) -> Vec<u8> = |host, export, input| {
+        let is_unknown = export == Export::Apply && input[53] >= 16;
+        if is_unknown { vec![0] } else { M::__RUN(host, export, input) }
+    };
+}
+
+#[test]
+fn loss_is_found_over_a_module_without_a_description() {
+    let released = || filled().upgrade_to::<Released<First>>(b"").unwrap();
+    assert_eq!(refusal::<_, Bare>(released()), refusal::<_, Bare>(filled()));
+    released().upgrade_to::<WithRank>(b"").unwrap();
+    released().upgrade_to::<Renamed>(b"").unwrap();
+}
+
+#[test]
+fn loss_is_found_in_a_module_without_a_description() {
+    let expected = [
+        "ids: the collection has data, and the new module lacks it",
+        "mails: the collection has data, and the new module lacks it",
+        "cards.remark: the new module lacks this field, and would erase its values, at the key 12",
+    ];
+    assert_eq!(changes(&refusal::<_, Released<Bare>>(filled())), expected);
+}

@@ -1,0 +1,374 @@
+//! Draws a stored type and a change of it. The upgrade is refused, or every old value reads as before.
+//!
+//! A type is a chain of containers around one of the pairs in `changes!`. All of them are derived, so the cases
+//! have serde's own behaviour. `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of cases.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use quorate_guest::prelude::*;
+use quorate_guest::{EncodeKey, Key};
+use quorate_sim::{Checks, Sim, StartError};
+use serde::Deserializer;
+
+macro_rules! types {
+    ($($item:item)*) => { $(#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)] $item)* };
+}
+
+types! {
+    struct Plain { id: u32 }
+    struct Remark { id: u32, remark: Option<u32> }
+    struct Comment { id: u32, comment: Option<u32> }
+    struct Aliased { id: u32, #[serde(alias = "remark")] comment: Option<u32> }
+    struct Size { width: u32, height: u32 }
+    struct Turned { height: u32, width: u32 }
+    struct RankOne { id: u32, #[serde(default = "one")] rank: u32 }
+    enum Two { Open, Done }
+    enum Three { Open, Done, Lost }
+    enum Reversed { Done, Open }
+    enum Closed { Open, #[serde(alias = "Done")] Closed }
+    enum Unknown { Open, #[serde(other)] Unknown }
+    struct Due(Timestamp);
+
+    struct Holder<T> { name: String, inner: T }
+    enum Variant<T> { Empty, Other(Remark), Full { inner: T } }
+    #[serde(tag = "kind")] enum Tagged<T> { Other(Remark), Full { inner: T } }
+    #[serde(untagged)] enum Untagged<T> { Empty(bool), Full { inner: T } }
+    struct Flat<T> { #[serde(flatten)] holder: Holder<T> }
+}
+
+fn one() -> u32 {
+    1
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum Side<Old, New> {
+    Old(Old),
+    New(New),
+}
+
+/// Each change has the old value for a number, says whether the new value equals it, and names the codecs with which
+/// it must be accepted.
+macro_rules! changes {
+    ($n:ident, $new:ident; $($name:ident: $from:ty => $to:ty, $value:expr, $keeps:expr, $easy:expr;)*) => {
+        #[derive(Debug, Clone, Copy)]
+        enum Change { $($name),* }
+
+        const CHANGES: &[Change] = &[$(Change::$name),*];
+
+        #[derive(Debug, Serialize)]
+        #[serde(untagged)]
+        enum Leaf { $($name(Side<$from, $to>)),* }
+
+        #[allow(unused_variables, reason = "not each change needs both")]
+        impl Change {
+            fn value(self, $n: u32) -> Leaf {
+                match self { $(Self::$name => Leaf::$name(Side::Old($value))),* }
+            }
+
+            fn keeps(leaf: &Leaf, $n: u32) -> bool {
+                match leaf { $(Leaf::$name(Side::New($new)) => $keeps,)* _ => false }
+            }
+
+            fn easy_codecs(self) -> &'static [&'static str] {
+                match self { $(Self::$name => &$easy),* }
+            }
+
+            fn read<'de, D: Deserializer<'de>>(self, is_new: bool, from: D) -> Result<Leaf, D::Error> {
+                Ok(match self {
+                    $(Self::$name if is_new => Leaf::$name(Side::New(Deserialize::deserialize(from)?)),
+                      Self::$name => Leaf::$name(Side::Old(Deserialize::deserialize(from)?)),)*
+                })
+            }
+        }
+    };
+}
+
+changes! {
+    n, new;
+    Nothing: Remark => Remark, Remark { id: 1, remark: Some(n) }, new.remark == Some(n), ["json", "postcard"];
+    Renamed: Remark => Comment, Remark { id: 1, remark: Some(n) }, new.comment == Some(n), [];
+    Aliased: Remark => Aliased, Remark { id: 1, remark: Some(n) }, new.comment == Some(n), ["json", "postcard"];
+    Removed: Remark => Plain, Remark { id: 1, remark: Some(n) }, false, [];
+    RemovedUnused: Remark => Plain, Remark { id: n, remark: None }, new.id == n, ["json"];
+    Added: Plain => Remark, Plain { id: n }, new.id == n, ["json"];
+    AddedDefault: Plain => RankOne, Plain { id: n }, new.id == n, ["json"];
+    RemovedDefault: RankOne => Plain, RankOne { id: 1, rank: n }, n == 1, [];
+    Swapped: Size => Turned, Size { width: n, height: 0 }, new.width == n, ["json"];
+    NewVariant: Two => Three, Two::Done, *new == Three::Done, ["json", "postcard"];
+    Reordered: Two => Reversed, Two::Done, *new == Reversed::Done, ["json"];
+    Other: Two => Unknown, Two::Done, false, [];
+    VariantAlias: Two => Closed, Two::Done, *new == Closed::Closed, ["postcard"];
+    Wider: u32 => u64, n, *new == u64::from(n), ["json"];
+    Signed: u32 => i32, n, i64::from(*new) == i64::from(n), ["json"];
+    Rounded: u64 => f64, (1 << 60) + 1, false, [];
+    Wrapped: Timestamp => Due, Timestamp::from_micros(n.into()), new.0.as_micros() == u64::from(n), ["json", "postcard"];
+    ToTime: u64 => Timestamp, n.into(), false, [];
+    FromTime: Due => u64, Due(Timestamp::from_micros(n.into())), false, [];
+    ToBytes: String => Bytes, "aGk=".to_owned(), **new == *b"aGk=", [];
+    ToSet: Vec<u32> => std::collections::BTreeSet<u32>, vec![n, n], false, [];
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Layer {
+    Holder,
+    Optional,
+    List,
+    Map,
+    Tuple,
+    Variant,
+    Tagged,
+    Untagged,
+    Flat,
+}
+
+/// Postcard cannot store the last three, and a module cannot describe what is in them.
+const LAYERS: [Layer; 9] = {
+    use Layer::*;
+    [Holder, Optional, List, Map, Tuple, Variant, Tagged, Untagged, Flat]
+};
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum Node {
+    Leaf(Leaf),
+    Holder(Box<Holder<Node>>),
+    Optional(Option<Box<Node>>),
+    List(Vec<Node>),
+    Map(BTreeMap<SessionId, Node>),
+    Tuple(Box<(Uuid, Node)>),
+    Variant(Box<Variant<Node>>),
+    Tagged(Box<Tagged<Node>>),
+    Untagged(Box<Untagged<Node>>),
+    Flat(Box<Flat<Node>>),
+}
+
+impl Node {
+    fn wrap(self, layer: &Layer) -> Self {
+        let holder = |inner| Holder { name: "ann".to_owned(), inner };
+        match layer {
+            Layer::Holder => Self::Holder(holder(self).into()),
+            Layer::Optional => Self::Optional(Some(self.into())),
+            Layer::List => Self::List(vec![self]),
+            Layer::Map => Self::Map([(SessionId::from_bytes([7; 16]), self)].into()),
+            Layer::Tuple => Self::Tuple((Uuid::nil(), self).into()),
+            Layer::Variant => Self::Variant(Variant::Full { inner: self }.into()),
+            Layer::Tagged => Self::Tagged(Tagged::Full { inner: self }.into()),
+            Layer::Untagged => Self::Untagged(Untagged::Full { inner: self }.into()),
+            Layer::Flat => Self::Flat(Flat { holder: holder(self) }.into()),
+        }
+    }
+
+    fn leaf(self) -> Option<Leaf> {
+        let inner = match self {
+            Self::Leaf(leaf) => return Some(leaf),
+            Self::Holder(holder) => holder.inner,
+            Self::Optional(inner) => *inner?,
+            Self::List(mut items) => items.pop()?,
+            Self::Map(mut entries) => entries.pop_first()?.1,
+            Self::Tuple(tuple) => tuple.1,
+            Self::Flat(flat) => flat.holder.inner,
+            Self::Variant(it) => {
+                if let Variant::Full { inner } = *it {
+                    inner
+                } else {
+                    None?
+                }
+            }
+            Self::Tagged(it) => {
+                if let Tagged::Full { inner } = *it {
+                    inner
+                } else {
+                    None?
+                }
+            }
+            Self::Untagged(it) => {
+                if let Untagged::Full { inner } = *it {
+                    inner
+                } else {
+                    None?
+                }
+            }
+        };
+        inner.leaf()
+    }
+}
+
+impl<'de> Deserialize<'de> for Node {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let (case, depth) = (case(), DEPTH.replace(DEPTH.get() + 1));
+        let node = match case.layers.get(depth) {
+            None => case.change.read(IS_NEW.get(), from).map(Self::Leaf),
+            Some(Layer::Holder) => Deserialize::deserialize(from).map(Self::Holder),
+            Some(Layer::Optional) => Deserialize::deserialize(from).map(Self::Optional),
+            Some(Layer::List) => Deserialize::deserialize(from).map(Self::List),
+            Some(Layer::Map) => Deserialize::deserialize(from).map(Self::Map),
+            Some(Layer::Tuple) => Deserialize::deserialize(from).map(Self::Tuple),
+            Some(Layer::Variant) => Deserialize::deserialize(from).map(Self::Variant),
+            Some(Layer::Tagged) => Deserialize::deserialize(from).map(Self::Tagged),
+            Some(Layer::Untagged) => Deserialize::deserialize(from).map(Self::Untagged),
+            Some(Layer::Flat) => Deserialize::deserialize(from).map(Self::Flat),
+        };
+        DEPTH.set(depth);
+        node
+    }
+}
+
+/// A value of the old or the new module.
+#[derive(Serialize)]
+struct Root<const NEW: bool>(Node);
+
+impl<'de, const NEW: bool> Deserialize<'de> for Root<NEW> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        IS_NEW.set(NEW);
+        Node::deserialize(from).map(Self)
+    }
+}
+
+/// A key of the old or the new module: its bytes, and its decoded value as text.
+struct RowKey<const NEW: bool>(Vec<u8>, String);
+
+type ReadKey = fn(&mut &[u8]) -> Option<String>;
+
+fn read_key<K: Key + std::fmt::Debug>(encoded: &mut &[u8]) -> Option<String> {
+    K::decode(encoded).map(|key| format!("{key:?}"))
+}
+
+/// Each of these types can decode the bytes of [`KEY`].
+const KEY_TYPES: [ReadKey; 8] = [
+    read_key::<u64>,
+    read_key::<i64>,
+    read_key::<Timestamp>,
+    read_key::<String>,
+    read_key::<Vec<u8>>,
+    read_key::<(u32, i32)>,
+    read_key::<(i32, u32)>,
+    read_key::<(u16, String)>,
+];
+const KEY: &[u8] = b"abcdef\0\x01";
+
+impl<const NEW: bool> EncodeKey for RowKey<NEW> {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(&self.0);
+    }
+}
+
+impl<const NEW: bool> Key for RowKey<NEW> {
+    fn decode(encoded: &mut &[u8]) -> Option<Self> {
+        let bytes = encoded.to_vec();
+        Some(Self(bytes, KEY_TYPES[case().keys[usize::from(NEW)]](encoded)?))
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Case {
+    codec: &'static str,
+    /// From the outside in.
+    layers: Vec<Layer>,
+    change: Change,
+    /// The positions of the old and the new type in [`KEY_TYPES`].
+    keys: [usize; 2],
+    number: u32,
+}
+
+thread_local! {
+    static CASE: RefCell<Option<Case>> = const { RefCell::new(None) };
+    static IS_NEW: Cell<bool> = const { Cell::new(false) };
+    static DEPTH: Cell<usize> = const { Cell::new(0) };
+}
+
+fn case() -> Case {
+    CASE.with_borrow(Clone::clone).unwrap()
+}
+
+impl Case {
+    fn draw(mut seed: u64) -> Self {
+        // The generator splitmix64.
+        let mut below = |bound: usize| {
+            seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            let bits = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+            ((bits ^ (bits >> 31)) % bound as u64) as usize
+        };
+        let (codec, change) = (["json", "postcard"][below(2)], CHANGES[below(CHANGES.len())]);
+        // Inside a type without a description, a timestamp and bytes are only their JSON.
+        let is_of_meaning = matches!(change, Change::ToTime | Change::FromTime | Change::ToBytes);
+        let mut unused = LAYERS[..if codec == "json" && !is_of_meaning { 9 } else { 6 }].to_vec();
+        let layers = (0..below(5)).map(|_| unused.remove(below(unused.len()))).collect();
+        let key = below(KEY_TYPES.len());
+        let keys = [key, if below(5) == 0 { below(KEY_TYPES.len()) } else { key }];
+        Self { codec, layers, change, keys, number: [0, 1, 7, 300, 70_000][below(5)] }
+    }
+
+    fn value(&self) -> Root<false> {
+        Root(self.layers.iter().rev().fold(Node::Leaf(self.change.value(self.number)), Node::wrap))
+    }
+
+    fn is_decodable(&self) -> bool {
+        fn by<C: Codec<Root<false>> + Codec<Root<true>>>(value: &Root<false>) -> bool {
+            <C as Codec<Root<true>>>::decode(&C::encode(value).unwrap()).is_ok()
+        }
+        if self.codec == "json" { by::<Json>(&self.value()) } else { by::<Postcard>(&self.value()) }
+    }
+}
+
+const OLD_JSON: Map<RowKey<false>, Root<false>> = Map::new("json");
+const OLD_POSTCARD: Map<RowKey<false>, Root<false>, Postcard> = Map::new("postcard");
+const NEW_JSON: Map<RowKey<true>, Root<true>> = Map::new("json");
+const NEW_POSTCARD: Map<RowKey<true>, Root<true>, Postcard> = Map::new("postcard");
+
+struct Old;
+
+#[module(name = "drawn", collections(OLD_JSON, OLD_POSTCARD))]
+impl Old {
+    #[command]
+    fn write(cx: &mut Context<Self>) -> Result<()> {
+        let (case, key) = (case(), RowKey(KEY.to_vec(), String::new()));
+        if case.codec == "json" {
+            OLD_JSON.insert(cx, &key, &case.value())
+        } else {
+            OLD_POSTCARD.insert(cx, &key, &case.value())
+        }
+    }
+}
+
+struct New;
+
+#[module(name = "drawn", collections(NEW_JSON, NEW_POSTCARD))]
+impl New {
+    #[query]
+    fn reads_as_before(cx: &ReadContext) -> Result<bool> {
+        let case = case();
+        let (key, value) = NEW_JSON.iter(cx).chain(NEW_POSTCARD.iter(cx)).next().unwrap()?;
+        let is_same_key = Some(key.1) == KEY_TYPES[case.keys[0]](&mut &*KEY);
+        Ok(is_same_key && value.0.leaf().is_some_and(|leaf| Change::keeps(&leaf, case.number)))
+    }
+}
+
+#[test]
+fn upgrade_is_refused_or_keeps_every_value() {
+    let number =
+        |name, default| std::env::var(name).map_or(default, |it| it.parse::<u64>().unwrap());
+    let first = number("QUORATE_SEED", 0);
+    for seed in (0..number("QUORATE_CASES", 1000)).map(|at| first.wrapping_add(at)) {
+        let case = Case::draw(seed);
+        CASE.set(Some(case.clone()));
+        let context = format!("QUORATE_SEED={seed} QUORATE_CASES=1: {case:?}");
+        let is_easy =
+            case.change.easy_codecs().contains(&case.codec) && case.keys[0] == case.keys[1];
+        // The simulator panics at a value that cannot be decoded (data_check.rs).
+        if !case.is_decodable() {
+            assert!(!is_easy, "{context}");
+            continue;
+        }
+        let checks = Checks { twice: false, ..Checks::default() };
+        let mut sim = Sim::builder().checks(checks).native::<Old>().unwrap();
+        sim.write().expect(&context);
+        match sim.upgrade_to::<New>(b"").map_err(|failed| failed.why) {
+            Ok(mut sim) => assert_eq!(sim.reads_as_before(), Ok(true), "{context}"),
+            Err(StartError::LosesData(text)) => assert!(!is_easy, "{context}{text}"),
+            Err(other) => panic!("{context}: {other}"),
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Compares a value in JSON as the active module would write it, and as the new one would.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Number, Value};
+
+use crate::change::{Cause, Finding};
+use crate::description::Type;
+
+/// Characters of a value that a message shows.
+const SHOWN_CHARS_MAX: usize = 40;
+
+/// Compares the values of one collection.
+#[derive(Default)]
+pub(crate) struct ValueComparison<'a> {
+    /// Places of maps, whose keys are no part of a place.
+    maps: BTreeSet<String>,
+    /// Places that the new type has. Empty if it has a union, where a place may belong to another variant.
+    known: BTreeSet<String>,
+    /// The names of each variant of the new type that has aliases, with the place of its enum.
+    aliases: Vec<(String, &'a [String])>,
+}
+
+impl<'a> ValueComparison<'a> {
+    pub(crate) fn new(collection: &str, old: &Type, new: &'a Type) -> Self {
+        let mut this = Self::default();
+        for side in [old, new] {
+            side.walk(collection, &mut |place, part| {
+                if let Type::Map(..) = part {
+                    this.maps.insert(place.to_owned());
+                }
+            });
+        }
+        let mut has_union = false;
+        new.walk(collection, &mut |place, part| {
+            this.known.insert(place.to_owned());
+            has_union |= matches!(part, Type::Union(_));
+            if let Type::Variants(variants) = part {
+                let renamed = variants.iter().filter(|(names, _)| names.len() > 1);
+                this.aliases.extend(renamed.map(|(names, _)| (place.to_owned(), &names[..])));
+            }
+        });
+        if has_union {
+            this.known.clear();
+        }
+        this
+    }
+
+    /// Returns the place of the member `name` of the object at `place`.
+    pub(crate) fn inside(&self, place: &str, name: &str) -> String {
+        format!("{place}.{}", if self.maps.contains(place) { "*" } else { name })
+    }
+
+    /// Returns the parts of `was` that `is` lacks or has changed. `back` is `is` as the active module would
+    /// write it, or null: a field that comes back is a default, and not lost.
+    pub(crate) fn compare(&self, [was, is, back]: [&Value; 3], place: &str) -> Vec<Finding> {
+        let is_same = match (was, is) {
+            (Value::Object(was), Value::Object(is)) => return self.fields(was, is, back, place),
+            (Value::Array(was), Value::Array(is)) if was.len() == is.len() => {
+                let item = |at: usize| self.compare([&was[at], &is[at], &back[at]], place);
+                return (0..was.len()).flat_map(item).collect();
+            }
+            (Value::Number(was), Value::Number(is)) => is_same_number(was, is),
+            (Value::String(was), Value::String(is)) if was != is => {
+                let mut renamed = self.aliases.iter().filter(|(at, _)| at == place);
+                renamed.any(|(_, names)| names.contains(was) && names.contains(is))
+            }
+            _ => was == is,
+        };
+        if is_same {
+            return Vec::new();
+        }
+        vec![Cause::Value { was: shown(was), is: shown(is) }.at(place)]
+    }
+
+    fn fields(
+        &self,
+        was: &Map<String, Value>,
+        is: &Map<String, Value>,
+        back: &Value,
+        place: &str,
+    ) -> Vec<Finding> {
+        let mut added: Vec<_> = is.iter().filter(|(name, _)| !was.contains_key(*name)).collect();
+        let mut found = Vec::new();
+        for (name, was) in was {
+            let (inside, back) = (self.inside(place, name), &back[name]);
+            if let Some(is) = is.get(name) {
+                found.extend(self.compare([was, is, back], &inside));
+                continue;
+            }
+            // A type may leave out a field that has its default.
+            if is_empty(was) || was == back || (is_zero(was) && self.known.contains(&inside)) {
+                continue;
+            }
+            // An alias moves the value to another name.
+            let moved = |is: &Value| self.compare([was, is, back], &inside);
+            match added.iter().position(|(_, is)| moved(is).is_empty()) {
+                Some(at) => drop(added.remove(at)),
+                None => found.push(Cause::Field.at(&inside)),
+            }
+        }
+        found
+    }
+}
+
+pub(crate) fn is_empty(value: &Value) -> bool {
+    value.is_null()
+        || value.as_array().is_some_and(Vec::is_empty)
+        || value.as_object().is_some_and(Map::is_empty)
+}
+
+fn is_zero(value: &Value) -> bool {
+    *value == false || *value == "" || value.as_f64() == Some(0.0)
+}
+
+/// `1` equals `1.0`, but a float does not equal an integer that it has rounded.
+fn is_same_number(one: &Number, other: &Number) -> bool {
+    match (one.as_i128(), other.as_i128()) {
+        (Some(one), Some(other)) => one == other,
+        (None, None) => one == other,
+        (Some(integer), None) | (None, Some(integer)) => {
+            one.as_f64() == other.as_f64() && integer as f64 as i128 == integer
+        }
+    }
+}
+
+fn shown(value: &Value) -> String {
+    let text = value.to_string();
+    match text.char_indices().nth(SHOWN_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text,
+    }
+}
