@@ -52,11 +52,30 @@ impl CrateArgs {
         if manifest.is_file() {
             return Ok(manifest);
         }
-        let text = format!("there is no crate in {}", self.dir.display());
-        Err(CliError::new(Exit::USAGE, Slug::NoModuleCrate, text).hint(
-            "use the directory with Cargo.toml or package.json, or create one: quorate new DIR",
-        ))
+        let dir = self.dir.display();
+        let text = match &self.package {
+            Some(_) => format!("--package needs a Cargo.toml, and there is none in {dir}"),
+            None => {
+                format!("there is no project in {dir}: it has neither Cargo.toml nor package.json")
+            }
+        };
+        let hint = match enclosing_project(&self.dir) {
+            Some(project) => format!("the project is in {}", project.display()),
+            None => "go to the directory of your module, or create one: quorate new DIR".to_owned(),
+        };
+        Err(CliError::new(Exit::USAGE, Slug::NoModuleCrate, text).hint(hint))
     }
+}
+
+/// Returns the nearest directory, from `dir` upwards, with the sources of a module in Rust or TypeScript.
+pub(crate) fn enclosing_project(dir: &Path) -> Option<PathBuf> {
+    let is_project = |dir: &&Path| {
+        let text = |file| std::fs::read_to_string(dir.join(file)).unwrap_or_default();
+        let manifest = text("Cargo.toml");
+        (manifest.contains(SDK) && manifest.contains("cdylib"))
+            || (dir.join("package.json").is_file() && text("tsconfig.json").contains("\"quorate\""))
+    };
+    dir.canonicalize().ok()?.ancestors().find(is_project).map(Path::to_owned)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

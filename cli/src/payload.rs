@@ -79,7 +79,11 @@ impl UserPayload {
             None => (json.to_owned(), "the argument".to_owned()),
         };
         serde_json::from_str(&text).map(Self::Json).map(Some).map_err(|error| {
-            CliError::input(format!("{name} is not JSON: {error}")).hint(
+            let error = CliError::input(format!("{name} is not JSON: {error}"));
+            if path.is_some() {
+                return error;
+            }
+            error.hint(
                 "quote JSON for the shell: quorate call '{\"set\":{\"key\":\"a\",\"value\":\"1\"}}'",
             )
         })

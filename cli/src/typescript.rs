@@ -181,8 +181,6 @@ pub(crate) fn node_error(error: &io::Error) -> CliError {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     /// Admission allows 65,536 locals times blocks in a function, and the interpreter is one function.
     #[test]
     fn runtime_keeps_its_distance_from_the_limits_of_admission() {

@@ -187,7 +187,7 @@ impl ServerRequest {
 }
 
 fn encode<C: Codec<T>, T>(value: &T) -> Result<Vec<u8>, TypedCallError> {
-    C::encode(value).map_err(|_| TypedCallError::NotEncodable)
+    C::__encode_call(value).map_err(|_| TypedCallError::NotEncodable)
 }
 
 fn decode<T>(

@@ -1,10 +1,14 @@
 //! Encoding of payloads and stored values.
 
+mod inspector;
+mod numbers;
+
 use std::fmt;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use self::inspector::{Format, count_options, fingerprint};
 use crate::error::{Error, Result};
 use crate::store::value_type;
 
@@ -35,7 +39,7 @@ impl std::error::Error for Malformed {}
 /// this trait for each payload type of the module.
 ///
 /// Equal values must always have equal bytes, on every node. Otherwise the nodes store different
-/// data.
+/// data. A collection decodes each value before it stores it, and refuses the value if that fails.
 ///
 /// ```
 /// use quorate_guest::{Codec, CodecName, Malformed, Result};
@@ -79,6 +83,20 @@ pub trait Codec<T> {
     fn __describe() -> Option<(&'static str, String)> {
         None
     }
+
+    /// Encodes a value that is to be stored. Also returns the value as it will be read.
+    #[doc(hidden)]
+    fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
+        let bytes = Self::encode(value)?;
+        let read = Self::decode(&bytes).map_err(|malformed| unreadable(&malformed))?;
+        Ok((bytes, read))
+    }
+
+    /// Encodes a command or query for a client.
+    #[doc(hidden)]
+    fn __encode_call(value: &T) -> Result<Vec<u8>> {
+        Self::encode(value)
+    }
 }
 
 /// Name of a codec in the module's manifest.
@@ -89,14 +107,15 @@ pub trait CodecName {
 
 /// JSON codec, for any type that serde supports. Struct fields keep the order of their declaration.
 ///
-/// JSON has no NaN or infinity: they become `null`, which is not decoded as a number. So check the
-/// results of calculations before you store them.
+/// JSON has no NaN or infinity, so they are [`Error::NOT_ENCODABLE`]. Collections also refuse a value that would be
+/// read as another one, such as `Some(None)`, or that has more than 100 levels.
 ///
 /// ```
 /// use quorate_guest::{Codec, Json};
 ///
 /// assert_eq!(Json::encode(&vec![1_u8, 2])?, b"[1,2]");
 /// assert_eq!(Json::decode(b" [1, 2] "), Ok(vec![1_u8, 2]));
+/// assert!(Json::encode(&f64::NAN).is_err());
 /// # Ok::<(), quorate_guest::Error>(())
 /// ```
 #[derive(Debug, Clone, Copy)]
@@ -117,6 +136,21 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn __describe() -> Option<(&'static str, String)> {
         Some((Self::NAME, value_type::describe::<T>(true)))
+    }
+
+    fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
+        to_stored_json(value)
+    }
+
+    fn __encode_call(value: &T) -> Result<Vec<u8>> {
+        let json = to_json(value)?;
+        // Only options are compared: a module may refuse or tidy its arguments when it decodes them.
+        let sent = count_options(value, Format::Json).unwrap_or(0);
+        let received = || count_options(&from_json::<T>(&json).ok()?, Format::Json).ok();
+        if sent > 0 && received().is_some_and(|received| received < sent) {
+            return Err(not_json(&"a `Some` of `None`, `()` or null would arrive as `None`"));
+        }
+        Ok(json)
     }
 }
 
@@ -173,7 +207,8 @@ impl Codec<()> for Raw {
 /// Codec for [postcard](https://docs.rs/postcard), a compact binary format.
 ///
 /// The bytes hold no field names, so clients need the types to decode them. Adding, removing or
-/// reordering fields changes the encoding.
+/// reordering fields changes the encoding. Collections refuse a value that needs names or types to be read: one with
+/// `flatten`, `untagged`, `tag` or `skip_serializing_if`, a `serde_json::Value` or a `Decimal`.
 ///
 /// ```
 /// use quorate_guest::{Codec, Postcard};
@@ -197,16 +232,21 @@ impl CodecName for Postcard {
 #[cfg(feature = "postcard")]
 impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
     fn encode(value: &T) -> Result<Vec<u8>> {
-        postcard::to_allocvec(value).map_err(|error| {
-            let text = format!("not encodable as postcard: {error}");
-            Error::reserved(Error::NOT_ENCODABLE, text)
-        })
+        let not_postcard = |error: &dyn fmt::Display| {
+            Error::reserved(Error::NOT_ENCODABLE, format!("not encodable as postcard: {error}"))
+        };
+        let bytes = postcard::to_allocvec(value).map_err(|error| not_postcard(&error))?;
+        count_options(value, Format::Postcard).map_err(|unfit| not_postcard(&unfit))?;
+        Ok(bytes)
     }
 
     fn decode(bytes: &[u8]) -> Result<T, Malformed> {
         match postcard::take_from_bytes(bytes) {
             Ok((value, [])) => Ok(value),
             Ok((_, rest)) => Err(Malformed::new(format!("{} bytes too many", rest.len()))),
+            Err(postcard::Error::WontImplement) => Err(Malformed::new(
+                "postcard cannot read `untagged`, `tag`, a JSON value or a decimal; use the codec Json",
+            )),
             Err(error) => Err(Malformed::new(error.to_string())),
         }
     }
@@ -214,16 +254,65 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
     fn __describe() -> Option<(&'static str, String)> {
         Some((Self::NAME, value_type::describe::<T>(false)))
     }
+
+    fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
+        let bytes = Self::encode(value)?;
+        let read = read_back(value, Format::Postcard, || Self::decode(&bytes))?;
+        Ok((bytes, read))
+    }
 }
 
 pub(crate) fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>> {
-    serde_json::to_vec(value).map_err(|error| not_json(&error))
+    let json = serde_json::to_vec(value).map_err(|error| not_json(&error))?;
+    check_finite(value).map_err(|error| not_json(&error))?;
+    Ok(json)
 }
 
-pub(crate) fn not_json(error: &serde_json::Error) -> Error {
+/// Fails for NaN and infinity, which serde_json writes as `null`.
+pub(crate) fn check_finite<T: Serialize>(value: &T) -> serde_json::Result<()> {
+    count_options(value, Format::Json).map(drop).map_err(serde::ser::Error::custom)
+}
+
+/// As [`Codec::__encode_stored`]. `W` is `R`, or a borrowed form of it.
+pub(crate) fn to_stored_json<W, R>(value: &W) -> Result<(Vec<u8>, R)>
+where
+    W: Serialize,
+    R: Serialize + DeserializeOwned,
+{
+    let json = serde_json::to_vec(value).map_err(|error| not_json(&error))?;
+    let read = read_back(value, Format::Json, || from_json(&json))?;
+    Ok((json, read))
+}
+
+/// Returns the result of `decode`, if it is the same value as `written`.
+fn read_back<W: Serialize, R: Serialize>(
+    written: &W,
+    format: Format,
+    decode: impl FnOnce() -> Result<R, Malformed>,
+) -> Result<R> {
+    let expected = fingerprint(written, format).map_err(|unfit| unreadable(&unfit))?;
+    let read = decode().map_err(|malformed| unreadable(&malformed))?;
+    if fingerprint(&read, format).ok() == Some(expected) {
+        return Ok(read);
+    }
+    let text = "it would be read as another value. Look for a `Some` of `None`, `()` or null, an untagged \
+                enum, or a field that `Deserialize` skips or changes";
+    Err(Error::reserved(Error::NOT_ENCODABLE, text))
+}
+
+fn unreadable(cause: &dyn fmt::Display) -> Error {
+    Error::reserved(Error::NOT_ENCODABLE, format!("it could not be read again: {cause}"))
+}
+
+pub(crate) fn not_json(error: &dyn fmt::Display) -> Error {
     Error::reserved(Error::NOT_ENCODABLE, format!("not encodable as JSON: {error}"))
 }
 
 pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {
     serde_json::from_slice(bytes).map_err(|error| Malformed::new(error.to_string()))
+}
+
+/// Fails if `value`, which was decoded from `json`, has a rounded copy of one of its integers or decimals.
+pub(crate) fn check_numbers<T: Serialize>(json: &[u8], value: &T) -> Result<(), Malformed> {
+    numbers::check(json, &|| serde_json::to_vec(value).unwrap_or_default())
 }

@@ -4,7 +4,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::{self, Codec};
+use crate::codec::{self, Codec, CodecName, Json};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::Host;
@@ -187,12 +187,16 @@ where
     <M::Codec as Codec<T>>::encode(value)
 }
 
-fn decode<M: Module, T>(what: &str, payload: &[u8]) -> Result<T>
+fn decode<M: Module, T: Serialize>(what: &str, payload: &[u8]) -> Result<T>
 where
     M::Codec: Codec<T>,
 {
-    <M::Codec as Codec<T>>::decode(payload)
-        .map_err(|malformed| Error::malformed_payload(what, &malformed))
+    let malformed = |malformed| Error::malformed_payload(what, &malformed);
+    let value = <M::Codec as Codec<T>>::decode(payload).map_err(malformed)?;
+    if M::Codec::NAME == Json::NAME {
+        codec::check_numbers(payload, &value).map_err(malformed)?;
+    }
+    Ok(value)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -226,8 +230,9 @@ where
 {
     match direction {
         Direction::FromJson => {
-            let value: T = codec::from_json(bytes)
-                .map_err(|malformed| Error::malformed_payload(what, &malformed))?;
+            let malformed = |malformed| Error::malformed_payload(what, &malformed);
+            let value: T = codec::from_json(bytes).map_err(malformed)?;
+            codec::check_numbers(bytes, &value).map_err(malformed)?;
             encode::<M, T>(&value)
         }
         Direction::ToJson => codec::to_json(&decode::<M, T>(what, bytes)?),

@@ -35,7 +35,7 @@ impl Error {
     pub const MALFORMED_PAYLOAD: u32 = 0xffff_0001;
     /// A stored key or value cannot be decoded. The module's types changed without a migration.
     pub const MALFORMED_STATE: u32 = 0xffff_0002;
-    /// A value cannot be encoded.
+    /// A key or value cannot be encoded, or would not be read as it was written.
     pub const NOT_ENCODABLE: u32 = 0xffff_0003;
     /// An encoded key is longer than 1024 bytes.
     pub const KEY_TOO_LONG: u32 = 0xffff_0004;

@@ -232,6 +232,29 @@ impl Name {
         }
     }
 
+    /// Fails if a new key could not be read again.
+    fn check_new_key<K: Key>(self, stored: &[u8]) -> Result<()> {
+        self.decode_key::<K>(stored).map(drop).map_err(|_| self.unreadable_key())
+    }
+
+    fn unreadable_key(self) -> Error {
+        let text = format!("cannot store a key in {:?}: it could not be read again", self.0);
+        Error::reserved(Error::NOT_ENCODABLE, text)
+    }
+
+    /// Encodes a value for this collection. Also returns the value as it will be read.
+    fn encode_value<V, C: Codec<V>>(self, value: &V) -> Result<(Vec<u8>, V)> {
+        C::__encode_stored(value).map_err(|error| self.unstorable(error))
+    }
+
+    fn unstorable(self, error: Error) -> Error {
+        if error.code() != Error::NOT_ENCODABLE {
+            return error;
+        }
+        let text = format!("cannot store a value in {:?}: {}", self.0, error.message());
+        Error::reserved(error.code(), text)
+    }
+
     /// Decodes a stored value of this collection.
     fn decode_value<V, C: Codec<V>>(self, stored: &[u8]) -> Result<V> {
         C::decode(stored).map_err(|malformed| Error::malformed_state(self.0, &malformed))

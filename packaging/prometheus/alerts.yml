@@ -76,6 +76,14 @@ groups:
         annotations:
           summary: The node cannot load its identity files, and would not start again.
 
+      # A timer that fails is repeated at least once a minute.
+      - alert: QuorateModuleHookFails
+        expr: sum by (job) (increase(quorate_module_hook_failures_total[3m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A timer or hook of the module keeps failing. `quorate module logs` has the details.
+
       - alert: QuorateModuleTraps
         expr: sum by (job) (increase(quorate_module_traps_total[10m])) > 0
         labels: {severity: warning}

@@ -119,6 +119,19 @@ tests:
           - {labels: '{alertname="QuorateCertificateExpires", job="quorate", instance="a"}', value: 1}
           - {labels: '{alertname="QuorateIdentityUnusable", job="quorate", instance="a"}', value: 1}
 
+  - name: a timer fails once, and later each minute
+    interval: 1m
+    input_series:
+      - {series: 'quorate_module_hook_failures_total{job="quorate", instance="a"}', values: 0 0 1x10 2+1x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="QuorateModuleHookFails", job="quorate"}', value: 1}
+
   - name: the module traps once
     interval: 1m
     input_series:

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use quorate_core::module::Trap;
 use quorate_guest::{SessionId, User};
-use serde_json::Value;
 
 use crate::failure::{Failure, Problem, StartError, slug_of};
 use crate::machine::{self, PayloadKind, SimMachine};
 
+mod exact_json;
 mod step;
 
+use exact_json::ExactJson;
 use step::{Expectation, HexBytes, Payload, ScriptUser, ShownPayload, Step};
 
 /// Error of a script: a step is invalid, or has an unexpected result.
@@ -349,7 +350,7 @@ impl Runner<'_> {
                 let got = shown.to_string();
                 (shown, got)
             }
-            None => (ShownPayload::Json(Value::Null), String::new()),
+            None => (ShownPayload::Json(ExactJson::NULL), String::new()),
         };
         let is_expected = match expected {
             Expected::Success => true,

@@ -488,7 +488,7 @@ impl<M: Module> Sim<M> {
     where
         M::Codec: Codec<T>,
     {
-        match <M::Codec as Codec<T>>::encode(value) {
+        match <M::Codec as Codec<T>>::__encode_call(value) {
             Ok(bytes) => {
                 if self.checks.codec {
                     self.decoded::<T>(kind, &bytes);

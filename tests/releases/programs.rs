@@ -5,12 +5,7 @@
 macro_rules! release {
     ($name:ident, $version:literal) => {
         #[path = $version]
-        #[allow(
-            deprecated,
-            unreachable_pub,
-            missing_debug_implementations,
-            reason = "it is frozen"
-        )]
+        #[allow(warnings, unused, unreachable_pub, clippy::all, reason = "it is frozen")]
         mod $name {
             mod api;
             mod stored;

@@ -21,26 +21,31 @@ use quorate_core::state::Fault;
 use quorate_node::Node;
 use quorate_node::config::{BindAddress, Config, Endpoint, ModuleSource, Peers};
 use quorate_raft::network::tls::node_name;
+use tokio::time::Instant;
 
 use self::history::History;
 use self::rust_project::RustProject;
 use self::typescript_project::TypeScriptProject;
 use self::watch::Watch;
+use crate::client::admin_api::AdminClient;
 use crate::client::identity;
 use crate::error::{CliError, Result};
 use crate::exit_code::Exit;
 use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
 use crate::local_node::errors::{node_error, start_error};
 use crate::local_node::runtime::{driver, reusing_compiler, run_nodes};
-use crate::module_crate::CrateArgs;
+use crate::module_crate::{CrateArgs, enclosing_project};
 use crate::module_file::admission::engine;
 use crate::options::GlobalArgs;
+use crate::terminal::escape::one_line;
 use crate::terminal::output::{log_to_stderr_with, print};
 use crate::terminal::signals::Signals;
 use crate::typescript;
 
 pub(crate) const HELP: &str = "\
 Prints the HTTP address, the client endpoints, and `ready` when the cluster accepts commands.
+Without --module or --watch, it serves the built-in module kv. Without --data-dir, the data is
+deleted when the command ends.
 Keeps an archive of its recent past, so `quorate backup history` needs no --from.
 
 With --watch, run it in the directory of a module. Each saved file is then built and deployed over
@@ -179,6 +184,13 @@ async fn cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
     if let Some(operator) = &operator {
         print(&format!("export QUORATE_IDENTITY={}", operator.display()))?;
     }
+    // Scripts read the addresses from standard output, so remarks go to standard error.
+    match kept_data {
+        Some(data) => eprintln!("data   kept in {}", data.display()),
+        None => {
+            eprintln!("data   temporary, deleted when this command ends; --data-dir DIR keeps it")
+        }
+    }
     let work = async {
         let endpoints = nodes.iter().map(|node| node.client_address().into()).collect();
         let options = GlobalArgs { endpoints, identity: operator, ..options.clone() };
@@ -188,6 +200,7 @@ async fn cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
             let Some(project) = project else {
                 join_all(nodes.iter().map(Node::ready)).await;
                 history.begun().await;
+                name_module(&nodes[0], args, &options).await?;
                 print("ready")?;
                 return pending().await;
             };
@@ -210,6 +223,22 @@ async fn cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
     };
     shut_down(nodes, kept_data).await?;
     result.map(|()| Exit::OK)
+}
+
+/// Says which module is active. With kept data, this need not be the one of `--module`.
+async fn name_module(node: &Node, args: &DevArgs, options: &GlobalArgs) -> Result<()> {
+    let admin = node.admin_address().to_string();
+    let overview = AdminClient::new(&admin, Instant::now() + options.timeout).modules().await;
+    let overview = overview.map_err(|error| CliError::host(format!("{admin}: {error}")))?;
+    let Some(active) = overview.history.last() else { return Ok(()) };
+    eprintln!("module {}", one_line(&format!("{} {}", active.name, active.version)));
+    if let (None, Some(project)) = (&args.module, enclosing_project(Path::new("."))) {
+        eprintln!(
+            "warning: this does not build the project in {}; `quorate dev --watch` there builds and serves it",
+            project.display()
+        );
+    }
+    Ok(())
 }
 
 /// Stops all nodes. Returns the error of the first one that has failed.

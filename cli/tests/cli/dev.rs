@@ -175,6 +175,26 @@ fn closed_terminal_removes_the_temporary_folder() {
 }
 
 #[test]
+fn module_and_fate_of_the_data_are_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let remarks = |flags: &[&str]| {
+        let file = folder.path().join("stderr");
+        let mut quorate = Command::new(QUORATE);
+        quorate.current_dir(folder.path()).stderr(std::fs::File::create(&file).unwrap());
+        drop(start_with(quorate, 1, flags));
+        std::fs::read_to_string(file).unwrap()
+    };
+    std::fs::write(folder.path().join("package.json"), "{}").unwrap();
+    std::fs::write(folder.path().join("tsconfig.json"), r#"{"paths":{"quorate":[]}}"#).unwrap();
+    let said = remarks(&[]);
+    assert!(said.contains("data   temporary") && said.contains("module kv "), "{said}");
+    assert!(said.contains("`quorate dev --watch`"), "{said}");
+    let said = remarks(&["--module", "counter", "--data-dir", "data"]);
+    assert!(said.contains("data   kept in data") && said.contains("module counter "), "{said}");
+    assert!(!said.contains("--watch"), "{said}");
+}
+
+#[test]
 fn empty_variables_count_as_unset() {
     let mut quorate = Command::new(QUORATE);
     quorate.arg("version").env("QUORATE_ENDPOINTS", "").env("QUORATE_IDENTITY", "");
@@ -205,6 +225,12 @@ fn deploy_refuses_a_module_that_cannot_read_the_data() {
 
     assert!(deploy(16, &["--skip-data-check"]).status.success());
     assert_ne!(active(), readable);
+    // A dry run of the active module checks the present data.
+    let checked = deploy(16, &["--dry-run"]);
+    let errors = String::from_utf8(checked.stderr).unwrap();
+    assert!(errors.contains("the data does not fit the active module"), "{errors}");
+    assert_eq!(checked.status.code(), Some(6));
     dev.json(&["module", "rollback"]);
+    assert!(deploy(8, &["--dry-run"]).status.success());
     assert_eq!(dev.run(&["module", "rollback"]).status.code(), Some(6));
 }

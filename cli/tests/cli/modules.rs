@@ -153,7 +153,7 @@ fn build_explains_a_directory_without_a_module() {
     let folder = tempfile::tempdir().unwrap();
     let (code, _, stderr) = quorate(folder.path(), &["module", "build", "--offline"]);
     assert_eq!(code, 2);
-    assert!(stderr.starts_with("error[no-module-crate]: there is no crate in ."), "{stderr}");
+    assert!(stderr.starts_with("error[no-module-crate]: there is no project in ."), "{stderr}");
 
     fs::create_dir(folder.path().join("src")).unwrap();
     fs::write(folder.path().join("src/lib.rs"), "").unwrap();

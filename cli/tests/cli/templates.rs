@@ -7,6 +7,7 @@
 //! installs one.
 
 mod documents;
+mod model;
 mod steps;
 mod watch;
 

@@ -45,6 +45,12 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
 
     /// Encodes the call. The function must return `T`.
     pub fn typed<T>(self) -> TypedCall<T> {
+        #[cfg(not(target_arch = "wasm32"))]
+        for (parameter, value) in self.function().parameters.iter().zip(&self.arguments) {
+            if let Err(error) = (parameter.ty.check_argument)(&**value) {
+                return TypedCall::new(Err(error), &self.function().result);
+            }
+        }
         TypedCall::new(codec::to_json(&self), &self.function().result)
     }
 }

@@ -9,6 +9,8 @@ use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use crate::codec;
+
 /// A type that can be a parameter, a result, or a field of an error.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be sent between a module and its clients",
@@ -55,6 +57,9 @@ impl Values {
 pub struct ValueType {
     encode: fn(&dyn Any) -> serde_json::Result<Box<RawValue>>,
     decode: fn(&str) -> serde_json::Result<AnyValue>,
+    /// Fails if a module would receive another value. Only clients need it.
+    #[cfg(not(target_arch = "wasm32"))]
+    pub(super) check_argument: fn(&dyn Any) -> crate::Result<()>,
     #[cfg(feature = "schema")]
     pub(super) schema: fn(&mut schemars::SchemaGenerator) -> schemars::Schema,
 }
@@ -76,9 +81,16 @@ impl ValueType {
     const fn with_decoder<T: Payload>(decode: fn(&str) -> serde_json::Result<AnyValue>) -> Self {
         Self {
             encode: |value| {
-                serde_json::value::to_raw_value(value.downcast_ref::<T>().expect(SAME_TYPE))
+                let value = value.downcast_ref::<T>().expect(SAME_TYPE);
+                let json = serde_json::value::to_raw_value(value)?;
+                codec::check_finite(value).map(|()| json)
             },
             decode,
+            #[cfg(not(target_arch = "wasm32"))]
+            check_argument: |value| {
+                let value = value.downcast_ref::<T>().expect(SAME_TYPE);
+                <codec::Json as codec::Codec<T>>::__encode_call(value).map(drop)
+            },
             #[cfg(feature = "schema")]
             schema: schemars::SchemaGenerator::subschema_for::<T>,
         }

@@ -110,8 +110,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
             if !is_converted {
                 let next = visit(cx, name, &from, budget, |cx, stored, value, budget| {
                     let old = name.decode_value::<W, C>(value)?;
-                    let new =
-                        <C as Codec<V>>::encode(&convert(cx, name.decode_key(stored)?, old)?)?;
+                    let new = convert(cx, name.decode_key(stored)?, old)?;
+                    let (new, _) = name.encode_value::<V, C>(&new)?;
                     budget.spend(new.len());
                     cx.store_mut().put(stored, &new)
                 })?;

@@ -9,6 +9,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::{Order, Parts};
 use crate::module::Module;
+use crate::store::page::Filter;
 use crate::store::range::{Bounds, Cursor, past};
 use crate::store::{Key, Name, Page, Set, SetRange, Store, sealed};
 
@@ -97,7 +98,7 @@ impl IndexEntry {
 
 impl<I, K, V> Index<I, K, V> {
     /// Creates an index. `field` returns the field of a value, or `None` if the entry should not be in
-    /// the index.
+    /// the index. It gets the value as it is read from the table, and must depend on nothing else.
     ///
     /// # Panics
     /// As [`Table::new`](crate::Table::new).
@@ -185,7 +186,22 @@ impl<I, K, V> fmt::Debug for Index<I, K, V> {
 
 /// Iterator over entries of a [`Table`](crate::Table), in the order of an [`Index`].
 ///
-/// It has the costs and errors of a [`Range`](crate::Range).
+/// It has the costs and errors of a [`Range`](crate::Range). It borrows the context, so a loop cannot move a row
+/// and meet it again. To change rows, collect them first.
+///
+/// ```compile_fail,E0502
+/// # use quorate_guest::prelude::*;
+/// const BY_PRICE: Index<u64, u32, u64> = Index::new("by-price", |price| Some(*price));
+/// const PRICES: Table<u32, u64> = Table::new("prices", &[&BY_PRICE]);
+///
+/// fn raise<M: Module>(cx: &mut Context<M>) -> Result<()> {
+///     for row in PRICES.range_by(cx, &BY_PRICE, ..) {
+///         let (id, price) = row?;
+///         PRICES.insert(cx, &id, &(price + 1))?;
+///     }
+///     Ok(())
+/// }
+/// ```
 pub struct Rows<'a, K, V, C> {
     cursor: Cursor<'a>,
     reader: RowReader<'a>,
@@ -230,8 +246,32 @@ impl<'a, K: Key, V, C: Codec<V>> Rows<'a, K, V, C> {
     /// # Errors
     /// As [`Range::page`](crate::Range::page).
     pub fn page(self, after: Option<&str>, limit: u32) -> Result<Page<(K, V)>> {
+        self.read_page(after, limit, None)
+    }
+
+    /// Returns the next entries for which `keep` returns true.
+    ///
+    /// # Errors
+    /// As [`Range::page_where`](crate::Range::page_where), which also tells when this panics.
+    pub fn page_where(
+        self,
+        after: Option<&str>,
+        limit: u32,
+        mut keep: impl FnMut(&(K, V)) -> bool,
+    ) -> Result<Page<(K, V)>> {
+        self.read_page(after, limit, Some(&mut keep))
+    }
+
+    fn read_page(
+        self,
+        after: Option<&str>,
+        limit: u32,
+        filter: Filter<'_, (K, V)>,
+    ) -> Result<Page<(K, V)>> {
         let Self { cursor, reader, .. } = self;
-        Page::read(cursor, reader.index, after, limit, |entry, _| reader.read::<K, V, C>(entry))
+        Page::read(cursor, reader.index, after, limit, filter, |entry, _| {
+            reader.read::<K, V, C>(entry)
+        })
     }
 }
 

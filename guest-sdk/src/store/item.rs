@@ -82,7 +82,7 @@ impl<V, C: Codec<V>> Item<V, C> {
     /// [`Error::NOT_ENCODABLE`](crate::Error::NOT_ENCODABLE),
     /// [`Error::VALUE_TOO_LARGE`](crate::Error::VALUE_TOO_LARGE).
     pub fn set<M: Module>(&self, cx: &mut Context<'_, M>, value: &V) -> Result<()> {
-        let bytes = C::encode(value)?;
+        let (bytes, _) = self.name.encode_value::<V, C>(value)?;
         cx.store_mut().put(&self.name.prefix(), &bytes)
     }
 

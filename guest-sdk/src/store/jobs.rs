@@ -763,7 +763,8 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         *totals.of(state) += 1;
         self.stored_totals().set(cx, &totals)?;
         job.state = state;
-        let value = to_json(job)?;
+        let value =
+            if is_new { Name(self.name).encode_value::<_, Json>(&*job)?.0 } else { to_json(job)? };
         if is_new && value.len() > JOB_BYTES_MAX {
             let text =
                 format!("a job of {} bytes, at most {JOB_BYTES_MAX} are stored", value.len());

@@ -122,8 +122,10 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        let bytes = C::encode(value)?;
-        cx.store_mut().put(&self.name.key(key), &bytes)
+        let stored = self.name.key(key);
+        self.name.check_new_key::<K>(&stored)?;
+        let (bytes, _) = self.name.encode_value::<V, C>(value)?;
+        cx.store_mut().put(&stored, &bytes)
     }
 
     /// Removes `key` and its value, if it exists.

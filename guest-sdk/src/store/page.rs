@@ -11,6 +11,12 @@ use crate::store::range::Cursor;
 
 /// A page ends after the entry that reaches this number of bytes, so that it fits into an answer.
 const PAGE_BYTES: usize = 256 << 10;
+/// The filter of a page may skip this number of entries, or of bytes.
+const SKIPPED_ENTRIES_MAX: usize = 10_000;
+const SKIPPED_BYTES_MAX: usize = 4 << 20;
+
+/// Returns true for the items that belong on a page.
+pub(super) type Filter<'a, T> = Option<&'a mut dyn FnMut(&T) -> bool>;
 
 /// A part of a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -29,12 +35,13 @@ impl<T> Page<T> {
     }
 
     /// Reads a page of the collection `name`. `decode` returns the item for a stored key and value, and
-    /// its size in bytes.
+    /// its size in bytes. The cursor contains a key, so it is always that of the last item on the page.
     pub(super) fn read(
         mut entries: Cursor<'_>,
         name: Name,
         after: Option<&str>,
         limit: u32,
+        mut filter: Filter<'_, T>,
         decode: impl Fn(&[u8], &[u8]) -> Result<(T, usize)>,
     ) -> Result<Self> {
         if let Some(after) = after.filter(|after| !after.is_empty()) {
@@ -45,16 +52,35 @@ impl<T> Page<T> {
         }
         let limit = limit.clamp(1, SCAN_KEYS_MAX) as usize;
         let (mut items, mut bytes, mut last) = (Vec::new(), 0, Vec::new());
-        while let Some((key, value)) = entries.next()? {
-            if items.len() == limit || bytes >= PAGE_BYTES {
-                return Ok(Self { items, next: name.strip(&last).map(hex) });
+        let (mut skipped, mut skipped_bytes) = (0, 0);
+        loop {
+            let Some((key, value)) = entries.next()? else { return Ok(Self { items, next: None }) };
+            let is_full = items.len() == limit || bytes >= PAGE_BYTES;
+            if is_full && filter.is_none() {
+                break;
             }
             let (item, size) = decode(&key, &value)?;
-            items.push(item);
-            bytes += key.len() + size;
-            last = key;
+            if filter.as_mut().is_none_or(|keep| keep(&item)) {
+                if is_full {
+                    break;
+                }
+                items.push(item);
+                bytes += key.len() + size;
+                last = key;
+                continue;
+            }
+            skipped += 1;
+            skipped_bytes += key.len() + size;
+            if skipped > SKIPPED_ENTRIES_MAX || skipped_bytes > SKIPPED_BYTES_MAX {
+                assert!(
+                    !items.is_empty(),
+                    "the filter of a page of {} skips too many rows: use an index whose field begins with what the filter compares",
+                    name.0
+                );
+                break;
+            }
         }
-        Ok(Self { items, next: None })
+        Ok(Self { items, next: name.strip(&last).map(hex) })
     }
 }
 

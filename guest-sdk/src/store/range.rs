@@ -8,6 +8,7 @@ use std::vec;
 use crate::codec::{Codec, Raw};
 use crate::error::Result;
 use crate::host::{Entry, KEY_BYTES_MAX, KeyRange, Order, Parts, SCAN_KEYS_MAX};
+use crate::store::page::Filter;
 use crate::store::{EncodeKey, Key, Name, Page, Store, StoreMut, check_key};
 
 /// Number of entries in the first batch. Each batch is twice as large as the previous one, so both
@@ -221,14 +222,41 @@ impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
     ///
     /// `after` is `None` for the first page, and then [`Page::next`] of the previous one. It stays valid
     /// if entries change, and never leads out of the range. A page has `limit` entries, from 1 to 10,000,
-    /// but ends after the entry that reaches 256 KiB.
+    /// but ends after the entry that reaches 256 KiB. The cursor contains the key of the last entry. So to hide
+    /// entries from the caller, use [`Range::page_where`], and do not remove them from the page.
     ///
     /// # Errors
     /// [`Error::MALFORMED_PAYLOAD`](crate::Error::MALFORMED_PAYLOAD) if `after` is no cursor; the errors
     /// of the iterator.
     pub fn page(self, after: Option<&str>, limit: u32) -> Result<Page<(K, V)>> {
+        self.read_page(after, limit, None)
+    }
+
+    /// As [`Range::page`], but only with the entries for which `keep` returns true. The page and its cursor show
+    /// nothing of the others.
+    ///
+    /// # Errors
+    /// As [`Range::page`].
+    ///
+    /// # Panics
+    /// If `keep` skips more than 10,000 entries or 4 MiB before the first one of the page. Use an index then.
+    pub fn page_where(
+        self,
+        after: Option<&str>,
+        limit: u32,
+        mut keep: impl FnMut(&(K, V)) -> bool,
+    ) -> Result<Page<(K, V)>> {
+        self.read_page(after, limit, Some(&mut keep))
+    }
+
+    fn read_page(
+        self,
+        after: Option<&str>,
+        limit: u32,
+        filter: Filter<'_, (K, V)>,
+    ) -> Result<Page<(K, V)>> {
         let name = self.name;
-        Page::read(self.cursor, name, after, limit, |key, value| {
+        Page::read(self.cursor, name, after, limit, filter, |key, value| {
             Ok(((name.decode_key(key)?, name.decode_value::<V, C>(value)?), value.len()))
         })
     }
@@ -286,6 +314,19 @@ impl<K: Key> SetRange<'_, K> {
     /// As [`Range::page`].
     pub fn page(self, after: Option<&str>, limit: u32) -> Result<Page<K>> {
         Ok(self.entries.page(after, limit)?.map(|(key, ())| key))
+    }
+
+    /// Returns the next keys for which `keep` returns true.
+    ///
+    /// # Errors
+    /// As [`Range::page_where`], which also tells when this panics.
+    pub fn page_where(
+        self,
+        after: Option<&str>,
+        limit: u32,
+        mut keep: impl FnMut(&K) -> bool,
+    ) -> Result<Page<K>> {
+        Ok(self.entries.page_where(after, limit, |(key, ())| keep(key))?.map(|(key, ())| key))
     }
 }
 

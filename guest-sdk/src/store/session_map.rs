@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::{Json, to_json};
+use crate::codec::{Json, to_stored_json};
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
@@ -132,7 +132,10 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         }
         let (name, mut writes) = (Name(self.name), Writes::default());
         writes.put(name.key(&(BY_SESSION, session, key)), Vec::new())?;
-        writes.put(name.key(&(ENTRY, key)), to_json(&(session, value))?)?;
+        let stored = name.key(&(ENTRY, key));
+        name.check_new_key::<(bool, K)>(&stored)?;
+        let entry = to_stored_json::<_, (SessionId, V)>(&(session, value));
+        writes.put(stored, entry.map_err(|error| name.unstorable(error))?.0)?;
         writes.apply(cx);
         Ok(true)
     }

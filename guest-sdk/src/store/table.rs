@@ -139,9 +139,14 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let stored = name.key(key);
         let encoded = &stored[name.0.len() + 1..];
         let old = self.get(cx, key)?;
+        if new.is_some() && old.is_none() {
+            name.check_new_key::<K>(&stored)?;
+        }
+        // A later write removes the entries of the row as it is read, which lacks the fields that serde skips.
+        let (bytes, new) = new.map(|new| name.encode_value::<V, C>(new)).transpose()?.unzip();
         let mut writes = Writes::default();
         for index in self.indexes {
-            let [old, new] = [old.as_ref(), new].map(|value| index.entry(encoded, value?));
+            let [old, new] = [&old, &new].map(|row| index.entry(encoded, row.as_ref()?));
             if let Some(new) = &new {
                 new.check_unique(cx.store())?;
             }
@@ -152,11 +157,14 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
                 writes.delete(old.stored)?;
             }
             if let Some(new) = new {
+                if index.row_key(&new.stored) != Some(encoded) {
+                    return Err(Name(new.index).unreadable_key());
+                }
                 writes.put(new.stored, Vec::new())?;
             }
         }
-        match new {
-            Some(value) => writes.put(stored, C::encode(value)?)?,
+        match bytes {
+            Some(bytes) => writes.put(stored, bytes)?,
             None => writes.delete(stored)?,
         }
         writes.apply(cx);

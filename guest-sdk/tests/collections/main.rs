@@ -4,8 +4,10 @@
 
 mod conversions;
 mod data_check;
+mod exact_values;
 mod handled_errors;
 mod lost_data;
+mod model;
 mod random_changes;
 mod tables;
 mod typescript;

@@ -29,6 +29,13 @@ pub mod tag {
     pub const DESCRIBE: u8 = 15;
 }
 
+/// Returns the tag of an input, and the fields after its header.
+pub fn split(input: &[u8]) -> Option<(u8, &[u8])> {
+    // Eight reserved bytes follow the tag.
+    let ([.., tag, _, _, _, _, _, _, _, _], body) = input.split_first_chunk::<HEADER_BYTES>()?;
+    Some((*tag, body))
+}
+
 /// Fields of the input's header.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CallHeader {

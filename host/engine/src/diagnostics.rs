@@ -4,7 +4,8 @@ use std::fmt::{self, Write as _};
 use std::io::Write as _;
 
 use quorate_core::context::OperationId;
-use quorate_core::module::{Export, ModuleHash, Trap};
+use quorate_core::module::{Export, ModuleHash, ModuleReturn, Trap};
+use quorate_core::module_input::{self, tag};
 
 /// Longest text from a module, in bytes. The rest is cut.
 pub(crate) const TEXT_BYTES_MAX: usize = 4 << 10;
@@ -48,6 +49,8 @@ pub enum Diagnostic {
     },
     /// The module panicked, and called the import `abort`.
     Panicked { message: String, file: String, line: u32 },
+    /// A timer or another hook failed. No client learns of that.
+    HookFailed { text: String },
     /// A call ended with a trap.
     Trapped {
         trap: Trap,
@@ -57,6 +60,40 @@ pub enum Diagnostic {
         /// `None` for a query.
         fuel: Option<FuelUsage>,
     },
+}
+
+impl Diagnostic {
+    /// Describes a call of `quorate_apply`, if it is a hook that has failed.
+    pub(crate) fn of_hook(input: &[u8], outcome: &Result<ModuleReturn, Trap>) -> Option<Self> {
+        if matches!(outcome, Ok(ModuleReturn::Success(_))) {
+            return None;
+        }
+        let hook = match module_input::split(input)? {
+            (tag::TIMER, body) => format!("a timer of \"{}\"", printable(timer_name(body)?)),
+            (tag::SESSION_EXPIRED, _) => "the hook for the end of a session".to_owned(),
+            (tag::REQUEST_ACKNOWLEDGED, _) => "the hook for acknowledged requests".to_owned(),
+            (tag::SESSION_EXISTS | tag::SESSION_GONE, _) => {
+                "the hook for a session of the previous module".to_owned()
+            }
+            _ => return None,
+        };
+        let text = match outcome {
+            Ok(ModuleReturn::ApplicationError { code, payload }) => {
+                format!("{hook} failed: {} (code {code})", printable(payload))
+            }
+            Ok(_) => return None,
+            Err(trap) => format!("{hook} failed: the module trapped ({})", trap.slug()),
+        };
+        Some(Self::HookFailed { text })
+    }
+}
+
+/// Returns the first part of the key in the input of a timer. Both libraries put the name of the timers there, and
+/// then a zero byte. The rest is data of the module.
+fn timer_name(body: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = body.get(size_of::<u64>()..)?.split_first_chunk()?;
+    let key = rest.get(..u32::from_le_bytes(*length) as usize)?;
+    Some(key.split(|byte| *byte == 0).find(|part| !part.is_empty()).unwrap_or_default())
 }
 
 /// Fuel of one call.
@@ -114,6 +151,9 @@ impl DiagnosticSink for TracingDiagnostics {
                     target: "guest", %module, index, position, file, line,
                     "module panicked: {message}"
                 );
+            }
+            Diagnostic::HookFailed { text } => {
+                tracing::error!(target: "guest", %module, index, position, "{text}");
             }
             Diagnostic::Trapped { trap, export, backtrace, fuel } => {
                 let trap = trap.slug();

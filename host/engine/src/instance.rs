@@ -153,6 +153,13 @@ impl WasmInstance {
                 );
             }
         }
+        if export == Export::Apply
+            && let Some(failed) = Diagnostic::of_hook(input, &outcome)
+        {
+            let guest = self.store.data();
+            let origin = DiagnosticOrigin { module: guest.module, operation: context.operation() };
+            guest.diagnostics.report(origin, failed);
+        }
         let growth = self.memory.data_size(&self.store) - self.memory_bytes_initial;
         Ok(CallResult {
             discard_instance: self.has_failed || growth >= SPENT_GROWTH_BYTES,

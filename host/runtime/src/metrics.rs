@@ -344,6 +344,8 @@ metrics! {
         "Time to apply an entry that activates a module, including its migration";
     module_traps: Family<TrapCode, Counter> = Family::default(), "module_traps",
         "Calls of the module that trapped";
+    module_hook_failures: Counter = Counter::default(), "module_hook_failures",
+        "Timers and other hooks that failed, or for which their entry had no fuel left";
     state_hash_mismatch: Counter = Counter::default(), "state_hash_mismatch",
         "Consistency checks at which the state of this node differed";
 }

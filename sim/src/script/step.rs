@@ -9,6 +9,8 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use super::exact_json::ExactJson;
+
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) enum Step {
@@ -196,7 +198,7 @@ pub(super) enum Payload {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum ShownPayload {
     /// JSON, as converted by the module.
-    Json(Value),
+    Json(ExactJson),
     /// Bytes.
     Hex(HexBytes),
 }
@@ -206,7 +208,7 @@ pub(super) enum ShownPayload {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Expectation {
     /// A response or answer, as JSON.
-    Json(Value),
+    Json(ExactJson),
     /// A response or answer, as bytes.
     Hex(HexBytes),
     /// An application error.

@@ -70,6 +70,15 @@ pub(crate) fn problem(report: &DryRunReport) -> Option<CliError> {
         return Some(CliError::new(exit, slug, message).hint("the cluster is unchanged"));
     }
     let check = report.data_check.as_ref();
+    if let Some(error) = check.and_then(|check| check.error.as_ref())
+        && report.transition == Transition::None
+    {
+        let text = format!("the data does not fit the active module: {error}");
+        let hint = "to repair an index, deploy a new build (docs/upgrading.md, \"Find and repair an index\")";
+        return Some(
+            CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text).hint(hint),
+        );
+    }
     if let Some(problem) = check.and_then(|check| data_problem("the new module", check)) {
         return Some(problem);
     }
@@ -116,6 +125,8 @@ fn format_report(report: &DryRunReport) -> String {
         if migration.outcome == MigrationOutcome::Success {
             add_data_check(report.data_check.as_ref(), &mut fields);
         }
+    } else if report.data_check.is_some() {
+        add_data_check(report.data_check.as_ref(), &mut fields);
     }
     if let Some(replay) = &report.replay {
         add_replay(replay, &mut fields);

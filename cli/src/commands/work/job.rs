@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_client::{CallError, CallRejection, Client};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -35,18 +36,10 @@ pub(super) struct Job {
     /// Name and value, such as `resize=v1`.
     pub(super) capability: String,
     lease_seconds: u32,
-    payload: Value,
+    /// As the module wrote it. A `Value` would round long integers.
+    payload: Box<RawValue>,
     #[serde(skip)]
     old: Option<OldJob>,
-}
-
-/// A request of a module to a worker.
-#[derive(Debug, Deserialize)]
-#[serde(untagged)]
-enum JobRequest {
-    Plain(Job),
-    /// The module also sends other requests, so this one has a name: `{"mail":{...}}`.
-    Named(BTreeMap<String, Job>),
 }
 
 /// Runs the jobs of a session.
@@ -105,14 +98,15 @@ impl From<CallError> for ReportError {
 
 impl Job {
     pub(super) fn parse(payload: &[u8]) -> Result<Self> {
-        let job = match serde_json::from_slice(payload) {
-            Ok(JobRequest::Plain(job)) => Some(job),
-            Ok(JobRequest::Named(jobs)) => jobs.into_values().next(),
-            Err(_) => OldJob::parse(payload).and_then(|old| {
-                let job = Self::deserialize(old.current()).ok()?;
-                Some(Self { old: Some(old), ..job })
-            }),
+        // If the module also sends other requests, a job has a name: `{"mail":{...}}`.
+        let named =
+            || serde_json::from_slice::<BTreeMap<String, Self>>(payload).ok()?.into_values().next();
+        let old = || {
+            let old = OldJob::parse(payload)?;
+            let job = Self::deserialize(old.current()).ok()?;
+            Some(Self { old: Some(old), ..job })
         };
+        let job = serde_json::from_slice(payload).ok().or_else(named).or_else(old);
         job.ok_or_else(|| {
             let text = "the module sent a request that is not a job";
             CliError::new(Exit::REFUSED, Slug::NotApplied, text)
@@ -121,7 +115,8 @@ impl Job {
 
     /// Returns the payload for a command: text without quotation marks, other values as JSON.
     pub(super) fn text(&self) -> String {
-        self.payload.as_str().map_or_else(|| self.payload.to_string(), str::to_owned)
+        let json = self.payload.get();
+        serde_json::from_str(json).unwrap_or_else(|_| json.to_owned())
     }
 
     fn line(&self) -> String {
@@ -264,5 +259,18 @@ mod tests {
         for payload in [&b"N\0\0\0\x01a\0\0\0\x01b"[..], b"{\"value\":{}}", b"{}", b""] {
             assert!(Job::parse(payload).is_err());
         }
+    }
+
+    #[test]
+    fn payload_keeps_its_digits() {
+        let payload = r#"{"amount":100000000000000000001}"#;
+        let plain = format!(
+            r#"{{"id":1,"attempt":1,"capability":"a=1","lease-seconds":5,"payload":{payload}}}"#
+        );
+        let old = r#"{"job":{"job":"1","attempt":1,"capability":"a","version":"1","lease-seconds":5,"payload":"x"}}"#;
+        let text = |request: &str| Job::parse(request.as_bytes()).ok().map(|job| job.text());
+        assert_eq!(text(&plain).as_deref(), Some(payload));
+        assert_eq!(text(&format!(r#"{{"pay":{plain}}}"#)).as_deref(), Some(payload));
+        assert_eq!(text(old).as_deref(), Some("x"));
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_core::module::{Export, ModuleLimits, ModuleReturn, Modules as _, Trap};
+use quorate_core::module_input::{CallHeader, tag};
 use quorate_engine::{
     Config, Diagnostic, Engine, FuelUsage, INSTANCES_MAX, LOG_LINES_MAX, LogLevel,
 };
@@ -267,6 +268,26 @@ fn with_diagnostics() -> (Engine, Arc<RecordedDiagnostics>) {
     let recorded = Arc::new(RecordedDiagnostics::default());
     let engine = Engine::new(Config::default()).unwrap();
     (engine.with_diagnostics(recorded.clone()), recorded)
+}
+
+#[test]
+fn failed_hook_is_reported_and_a_refused_command_is_not() {
+    let (engine, recorded) = with_diagnostics();
+    // Stores the outcome of an application error with the code 7 and the text "no\n".
+    let refusing = apply(
+        "(i64.store (i32.const 8) (i64.const 0x0a6f6e0000000701))
+         (i64.or (i64.shl (i64.const 8) (i64.const 32)) (i64.const 8))",
+    );
+    let mut instance =
+        engine.instantiate(load(&engine, &refusing), &ModuleLimits::default()).unwrap();
+    for tag in [tag::COMMAND, tag::SESSION_CREATED, tag::TIMER, tag::SESSION_EXPIRED] {
+        let timer = [&[0; 8][..], &12_u32.to_le_bytes(), b"expiries\0ann"].concat();
+        let input = CallHeader::default().input(tag, |input| input.extend(timer));
+        instance.call(Export::Apply, &input, FUEL, &mut writes()).unwrap();
+    }
+    let expected = ["a timer of \"expiries\"", "the hook for the end of a session"]
+        .map(|hook| Diagnostic::HookFailed { text: format!("{hook} failed: no\\u{{a}} (code 7)") });
+    assert_eq!(*recorded.0.lock().unwrap(), expected);
 }
 
 #[test]

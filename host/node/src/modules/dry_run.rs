@@ -79,11 +79,12 @@ impl ModuleManager {
         let (code, manifest) = self.check_admission(code, &limits).await?;
         let hash = stored_modules::hash_of(&code);
         let active = self.active_module()?;
-        if active.as_ref().is_some_and(|active| active.hash == hash) {
-            return self.describe(hash, &code, &manifest, active.as_ref(), Transition::None);
-        }
-        let method = self.activation_method(mode, active.as_ref(), &manifest)?;
-        let transition = transition(method, active.as_ref(), &manifest);
+        let (method, transition) = if active.as_ref().is_some_and(|active| active.hash == hash) {
+            (ActivationMethod::Change, Transition::None)
+        } else {
+            let method = self.activation_method(mode, active.as_ref(), &manifest)?;
+            (method, transition(method, active.as_ref(), &manifest))
+        };
         let mut report = self.describe(hash, &code, &manifest, active.as_ref(), transition)?;
         let expected = active.as_ref().map(|active| active.hash);
         let operation = method.operation(expected, hash, argument);
@@ -217,6 +218,14 @@ impl<'a> DryRun<'a> {
     ) -> Result<(), Error> {
         let dry_run = DryRun::new(deps, candidate, caller).await?;
         let view = deps.state.view();
+        if report.transition == Transition::None {
+            // Nothing prepares the data for the active module, so this check finds its stale indexes.
+            if query::migration(&*view)?.is_some() {
+                return Err(Error::Migrating);
+            }
+            report.data_check = dry_run.check_data(view, DataCheck::default()).await?;
+            return Ok(());
+        }
         let index = view.applied_index();
         let copy = dry_run.copy_with_module(view);
         let (migration, newest) = dry_run.migrate(&copy, index).await?;

@@ -214,6 +214,9 @@ impl DiagnosticSink for ModuleLog {
     fn report(&self, origin: DiagnosticOrigin, diagnostic: Diagnostic) {
         let event = match diagnostic {
             Diagnostic::Logged { level, text } => ModuleLogEvent::Logged { level, text },
+            Diagnostic::HookFailed { text } => {
+                ModuleLogEvent::Logged { level: LogLevel::Error, text }
+            }
             Diagnostic::LogLinesDropped { lines } => ModuleLogEvent::Dropped { lines },
             Diagnostic::Panicked { message, file, line } => {
                 ModuleLogEvent::Panicked { message, file, line }

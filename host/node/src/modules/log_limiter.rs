@@ -32,7 +32,7 @@ impl<D: DiagnosticSink> ModuleLogLimiter<D> {
 
 fn length(diagnostic: &Diagnostic) -> usize {
     match diagnostic {
-        Diagnostic::Logged { text, .. } => text.len(),
+        Diagnostic::Logged { text, .. } | Diagnostic::HookFailed { text } => text.len(),
         Diagnostic::Panicked { message, file, .. } => message.len() + file.len(),
         Diagnostic::Trapped { backtrace, .. } => backtrace.iter().map(String::len).sum(),
         _ => 0,

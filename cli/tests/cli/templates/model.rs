@@ -1,0 +1,46 @@
+//! Runs the model test of `quorate-guest` in the engine, in a crate of `quorate new`.
+
+use std::{env, fs};
+
+use super::{CrateDir, has_no_compiler, quorate, succeeded, target_dir};
+
+const MODULE: &str = include_str!("../../../../guest-sdk/tests/collections/model/module.rs");
+/// Only `quorate-guest` asks serde_json to read floats exactly.
+const DEPENDENCIES: &str = r#"[dependencies]
+postcard = { version = "1", default-features = false, features = ["alloc"] }
+quorate-guest = { path = "sdk/guest-sdk", features = ["bytes", "chrono", "decimal"] }
+serde = { version = "1", features = ["derive"] }
+serde_json = "1"
+
+"#;
+
+fn number(variable: &str, default: u64) -> u64 {
+    env::var(variable).map_or(default, |text| text.parse().unwrap())
+}
+
+#[test]
+#[ignore = "soak"]
+fn collections_behave_like_a_plain_map_in_the_engine() {
+    let dir = CrateDir::lock("model");
+    let folder = &dir.folder;
+    let made = quorate(folder.parent().unwrap(), &["new", "model", "--template", "empty"]);
+    succeeded("quorate new", &made);
+    let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
+    let (head, rest) = manifest.split_once("[dependencies]").unwrap();
+    let tail = &rest[rest.find("\n[").unwrap()..];
+    fs::write(folder.join("Cargo.toml"), [head, DEPENDENCIES, tail].concat()).unwrap();
+    fs::write(folder.join("src/lib.rs"), MODULE).unwrap();
+    let built = quorate(folder, &["module", "build", "--offline"]);
+    if has_no_compiler(&String::from_utf8_lossy(&built.stderr), "the model in the engine") {
+        return;
+    }
+    succeeded("quorate module build", &built);
+
+    let first = number("QUORATE_SEED", 0);
+    let seeds = (0..number("QUORATE_CASES", 1000)).map(|case| first.wrapping_add(case));
+    let steps = seeds.map(|seed| format!(r#"{{"command":{{"payload":{{"json":{seed}}}}}}}"#));
+    fs::write(folder.join("cases.jsonl"), steps.collect::<Vec<_>>().join("\n")).unwrap();
+    let module = target_dir().join("model.wasm");
+    let run = ["module", "run", module.to_str().unwrap(), "--script", "cases.jsonl"];
+    succeeded("quorate module run", &quorate(folder, &run));
+}

@@ -1,0 +1,347 @@
+//! Looks at a value as serde sees it, to tell whether a format keeps the value.
+//!
+//! Stored types need no `PartialEq`. So a value is compared with its decoded copy by a fingerprint of all that
+//! `Serialize` shows: names, kinds of numbers, and each `Some`.
+
+use std::fmt;
+
+use serde::ser::{self, Serialize, Serializer};
+
+/// Maximum number of levels in stored JSON. Decoders read 127, and a page or a job adds some.
+const JSON_DEPTH_MAX: u32 = 100;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Json,
+    #[cfg_attr(not(feature = "postcard"), allow(dead_code, reason = "only its codec uses it"))]
+    Postcard,
+}
+
+/// A part of a value that the format cannot represent.
+#[derive(Debug)]
+pub(super) struct Unfit {
+    cause: &'static str,
+    /// The innermost field of a struct around that part.
+    field: Option<&'static str>,
+}
+
+impl fmt::Display for Unfit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.cause)?;
+        self.field.map_or(Ok(()), |field| write!(f, ", in the field `{field}`"))
+    }
+}
+
+impl std::error::Error for Unfit {}
+
+impl ser::Error for Unfit {
+    fn custom<T: fmt::Display>(_: T) -> Self {
+        Self { cause: "`Serialize` fails for the value", field: None }
+    }
+}
+
+type Inspected = Result<u64, Unfit>;
+
+/// Returns the fingerprint of a value. The order of elements does not count, because a `HashSet` has none.
+pub(super) fn fingerprint<T: Serialize>(value: &T, format: Format) -> Inspected {
+    value.serialize(Inspector::<true> { format, depth: 0 })
+}
+
+/// Fails if a part of the value has no encoding. Otherwise returns the number of its `Some`. Reads no strings,
+/// so it costs little.
+pub(super) fn count_options<T: Serialize>(value: &T, format: Format) -> Inspected {
+    value.serialize(Inspector::<false> { format, depth: 0 })
+}
+
+#[derive(Clone, Copy)]
+struct Inspector<const HASHES: bool> {
+    format: Format,
+    depth: u32,
+}
+
+/// Tells the kinds of values apart in a fingerprint. An integer has its width and sign instead.
+#[derive(Clone, Copy)]
+enum Kind {
+    Bool = 1000,
+    F32,
+    F64,
+    Char,
+    Text,
+    Bytes,
+    None,
+    Some,
+    Unit,
+    Name,
+    List,
+    Map,
+}
+
+impl<const HASHES: bool> Inspector<HASHES> {
+    fn mix(first: u64, second: u64) -> u64 {
+        if !HASHES {
+            return first + second;
+        }
+        let product = (first.rotate_left(23) ^ second).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        product ^ (product >> 32)
+    }
+
+    fn scalar(kind: u64, bits: u64) -> u64 {
+        if HASHES { Self::mix(kind, bits) } else { 0 }
+    }
+
+    fn bytes(kind: Kind, bytes: &[u8]) -> u64 {
+        if !HASHES {
+            return 0;
+        }
+        let (words, rest) = bytes.as_chunks::<8>();
+        let last = rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
+        let words = words.iter().map(|word| u64::from_le_bytes(*word));
+        words.fold(Self::mix(kind as u64, last), Self::mix)
+    }
+
+    fn name(name: &str) -> u64 {
+        Self::bytes(Kind::Name, name.as_bytes())
+    }
+
+    fn variant(name: &str, index: u32) -> u64 {
+        Self::scalar(Self::name(name), index.into())
+    }
+
+    fn float(self, kind: Kind, bits: u64, is_finite: bool) -> Inspected {
+        if !is_finite && self.format == Format::Json {
+            return Err(Unfit { cause: "a number is NaN or infinite", field: None });
+        }
+        Ok(Self::scalar(kind as u64, bits))
+    }
+
+    /// Begins a value with parts, which are `levels` deeper in JSON.
+    fn open(self, start: u64, levels: u32) -> Result<Parts<HASHES>, Unfit> {
+        let depth = self.depth + levels;
+        if HASHES && depth > JSON_DEPTH_MAX && self.format == Format::Json {
+            return Err(Unfit { cause: "the value has more than 100 levels", field: None });
+        }
+        Ok(Parts { inspector: Self { depth, ..self }, start, sum: 0, key: 0 })
+    }
+}
+
+macro_rules! integers {
+    ($($method:ident: $type:ty),*) => {$(
+        fn $method(self, value: $type) -> Inspected {
+            let kind = u64::from(<$type>::BITS) + u64::from(<$type>::MIN != 0);
+            let bits = value as i128;
+            Ok(Self::scalar(kind ^ (bits >> 64 << 8) as u64 ^ (bits >> 120) as u64, bits as u64))
+        }
+    )*};
+}
+
+#[allow(clippy::cast_lossless, clippy::unnecessary_cast, reason = "one macro serves all integers")]
+impl<const HASHES: bool> Serializer for Inspector<HASHES> {
+    type Ok = u64;
+    type Error = Unfit;
+    type SerializeSeq = Parts<HASHES>;
+    type SerializeTuple = Parts<HASHES>;
+    type SerializeTupleStruct = Parts<HASHES>;
+    type SerializeTupleVariant = Parts<HASHES>;
+    type SerializeMap = Parts<HASHES>;
+    type SerializeStruct = Parts<HASHES>;
+    type SerializeStructVariant = Parts<HASHES>;
+
+    integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
+    integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64);
+    integers!(serialize_u128: u128, serialize_i128: i128);
+
+    fn is_human_readable(&self) -> bool {
+        self.format == Format::Json
+    }
+
+    fn serialize_bool(self, value: bool) -> Inspected {
+        Ok(Self::scalar(Kind::Bool as u64, value.into()))
+    }
+
+    fn serialize_f32(self, value: f32) -> Inspected {
+        self.float(Kind::F32, value.to_bits().into(), value.is_finite())
+    }
+
+    fn serialize_f64(self, value: f64) -> Inspected {
+        self.float(Kind::F64, value.to_bits(), value.is_finite())
+    }
+
+    fn serialize_char(self, value: char) -> Inspected {
+        Ok(Self::scalar(Kind::Char as u64, value.into()))
+    }
+
+    fn serialize_str(self, text: &str) -> Inspected {
+        // A `Decimal` can be "-0.00". It is read as "0.00", which is equal.
+        let is_zero = |digits: &&str| digits.bytes().all(|digit| matches!(digit, b'0' | b'.'));
+        let text = text.strip_prefix('-').filter(is_zero).unwrap_or(text);
+        Ok(Self::bytes(Kind::Text, text.as_bytes()))
+    }
+
+    fn collect_str<T: fmt::Display + ?Sized>(self, value: &T) -> Inspected {
+        if HASHES { self.serialize_str(&value.to_string()) } else { Ok(0) }
+    }
+
+    fn serialize_bytes(self, bytes: &[u8]) -> Inspected {
+        Ok(Self::bytes(Kind::Bytes, bytes))
+    }
+
+    fn serialize_none(self) -> Inspected {
+        Ok(Self::scalar(Kind::None as u64, 0))
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Inspected {
+        Ok(Self::mix(if HASHES { Kind::Some as u64 } else { 1 }, value.serialize(self)?))
+    }
+
+    fn serialize_unit(self) -> Inspected {
+        Ok(Self::scalar(Kind::Unit as u64, 0))
+    }
+
+    fn serialize_unit_struct(self, name: &str) -> Inspected {
+        Ok(Self::name(name))
+    }
+
+    fn serialize_unit_variant(self, name: &str, index: u32, _: &str) -> Inspected {
+        Ok(Self::variant(name, index))
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &str, value: &T) -> Inspected {
+        Ok(Self::mix(Self::name(name), value.serialize(self)?))
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        name: &str,
+        index: u32,
+        _: &str,
+        value: &T,
+    ) -> Inspected {
+        let mut parts = self.open(Self::variant(name, index), 1)?;
+        parts.add(value)?;
+        Ok(parts.close())
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Parts<HASHES>, Unfit> {
+        self.open(Self::scalar(Kind::List as u64, 0), 1)
+    }
+
+    fn serialize_tuple(self, length: usize) -> Result<Parts<HASHES>, Unfit> {
+        self.open(Self::scalar(Kind::List as u64, 1 + length as u64), 1)
+    }
+
+    fn serialize_tuple_struct(self, name: &str, _: usize) -> Result<Parts<HASHES>, Unfit> {
+        self.open(Self::name(name), 1)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        name: &str,
+        index: u32,
+        _: &str,
+        _: usize,
+    ) -> Result<Parts<HASHES>, Unfit> {
+        self.open(Self::variant(name, index), 2)
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Parts<HASHES>, Unfit> {
+        self.open(Self::scalar(Kind::Map as u64, 0), 1)
+    }
+
+    fn serialize_struct(self, name: &str, _: usize) -> Result<Parts<HASHES>, Unfit> {
+        self.open(Self::name(name), 1)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        name: &str,
+        index: u32,
+        _: &str,
+        _: usize,
+    ) -> Result<Parts<HASHES>, Unfit> {
+        self.open(Self::variant(name, index), 2)
+    }
+}
+
+/// The elements, entries or fields of a value.
+struct Parts<const HASHES: bool> {
+    inspector: Inspector<HASHES>,
+    start: u64,
+    sum: u64,
+    /// The key or the name of the next part.
+    key: u64,
+}
+
+impl<const HASHES: bool> Parts<HASHES> {
+    fn add<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unfit> {
+        let part = Inspector::<HASHES>::mix(self.key, value.serialize(self.inspector)?);
+        self.sum = self.sum.wrapping_add(part);
+        Ok(())
+    }
+
+    fn close(self) -> u64 {
+        Inspector::<HASHES>::mix(self.start, self.sum)
+    }
+}
+
+macro_rules! parts {
+    ($trait:ident, $($methods:tt)*) => {
+        impl<const HASHES: bool> ser::$trait for Parts<HASHES> {
+            type Ok = u64;
+            type Error = Unfit;
+
+            $($methods)*
+
+            fn end(self) -> Inspected {
+                Ok(self.close())
+            }
+        }
+    };
+}
+
+macro_rules! elements {
+    ($($trait:ident::$method:ident),*) => {$(
+        parts! {
+            $trait,
+            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unfit> {
+                self.add(value)
+            }
+        }
+    )*};
+}
+
+macro_rules! fields {
+    ($($trait:ident),*) => {$(
+        parts! {
+            $trait,
+            fn serialize_field<T>(&mut self, name: &'static str, value: &T) -> Result<(), Unfit>
+            where
+                T: Serialize + ?Sized,
+            {
+                self.key = Inspector::<HASHES>::name(name);
+                self.add(value).map_err(|unfit| Unfit { field: unfit.field.or(Some(name)), ..unfit })
+            }
+
+            fn skip_field(&mut self, name: &'static str) -> Result<(), Unfit> {
+                if self.inspector.format == Format::Json {
+                    return Ok(());
+                }
+                Err(Unfit { cause: "`skip_serializing_if` leaves out a value", field: Some(name) })
+            }
+        }
+    )*};
+}
+
+elements!(SerializeSeq::serialize_element, SerializeTuple::serialize_element);
+elements!(SerializeTupleStruct::serialize_field, SerializeTupleVariant::serialize_field);
+fields!(SerializeStruct, SerializeStructVariant);
+parts! {
+    SerializeMap,
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Unfit> {
+        self.key = key.serialize(self.inspector)?;
+        Ok(())
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Unfit> {
+        self.add(value)
+    }
+}

@@ -1,0 +1,22 @@
+//! Random types, values and writes, beside a plain map.
+//!
+//! `QUORATE_CASES` sets the number of cases, by default 300. `QUORATE_SEED` sets the seed of the first one.
+
+mod module;
+
+use quorate_sim::{Checks, Sim};
+
+fn number(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |text| text.parse().unwrap())
+}
+
+#[test]
+fn collections_behave_like_a_plain_map() {
+    let checks = Checks { twice: false, ..Checks::default() };
+    let mut sim = Sim::builder().checks(checks).native::<module::Model>().unwrap();
+    let session = sim.session(&[]);
+    let first = number("QUORATE_SEED", 0);
+    for seed in (0..number("QUORATE_CASES", 300)).map(|case| first.wrapping_add(case)) {
+        sim.call(session, seed).unwrap_or_else(|failure| panic!("QUORATE_SEED={seed}: {failure}"));
+    }
+}

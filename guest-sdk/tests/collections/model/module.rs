@@ -1,0 +1,359 @@
+//! A module that writes random values, and compares its collections with a plain map.
+//!
+//! This file is also built as a crate of its own, to run in the engine (`cli/tests/cli/templates/model.rs`).
+
+use std::collections::BTreeMap;
+
+use quorate_guest::prelude::*;
+use quorate_guest::{EncodeKey, Order};
+use serde_json::{Value, json};
+
+/// The generator splitmix64.
+struct Draw(u64);
+
+impl Draw {
+    fn bits(&mut self) -> u64 {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let bits = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        bits ^ (bits >> 31)
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.bits() % bound
+    }
+
+    fn pick<T, const N: usize>(&mut self, choices: [T; N]) -> T {
+        choices.into_iter().nth(self.below(N as u64) as usize).expect("an index below N")
+    }
+
+    fn wide(&mut self) -> u128 {
+        let bits = u128::from(self.bits()) << 64 | u128::from(self.bits());
+        let shift = self.below(128);
+        self.pick([0, u128::MAX, 1 << 127, bits, bits >> shift])
+    }
+
+    fn price(&mut self) -> f64 {
+        self.below(100_000) as f64 / 100.0 + 19.99
+    }
+
+    fn float(&mut self) -> f64 {
+        let (any, price) = (f64::from_bits(self.bits()), self.price());
+        let edge = self.pick([-0.0, 1.0, 1e20, 5e-324, f64::MAX, f64::NAN, f64::NEG_INFINITY]);
+        self.pick([any, price, edge])
+    }
+
+    fn text(&mut self) -> String {
+        let parts = ["a", "B", "\0", "\"", "\\", "é", "😀", "null", "-0", "\n"];
+        (0..self.below(3)).map(|_| self.pick(parts)).collect()
+    }
+
+    fn time(&mut self) -> DateTime<Utc> {
+        let seconds = self.bits() as i64 >> 22;
+        DateTime::from_timestamp(seconds, self.below(1_000_000_000) as u32).expect("in range")
+    }
+
+    fn key(&mut self) -> RowKey {
+        (self.pick([i64::MIN, -1, 7]), self.pick(["", "a\0", "é"]).to_owned())
+    }
+
+    /// Returns a value of the type with this number. The number also decides the types of its parts.
+    fn value(&mut self, ty: u64, depth: u32) -> Any {
+        let mut types = Draw(ty);
+        let (kind, first, second) =
+            (types.below(if depth < 3 { 24 } else { 16 }), types.bits(), types.bits());
+        let (byte, length) = (self.bits() as u8, self.below(3));
+        match kind {
+            0 => Any::F64(self.float()),
+            1 => Any::F32(f32::from_bits(self.bits() as u32)),
+            2 => Any::U128(self.wide()),
+            3 => Any::I128(self.wide() as i128),
+            4 => Any::Text(self.text(), self.pick(['\0', '"', '😀'])),
+            5 => Any::Bytes(self.text().into_bytes().into(), Uuid::from_u128(self.wide())),
+            6 => Any::Time(self.time(), self.time().date_naive()),
+            7 => Any::Decimal(Decimal::from_i128_with_scale(
+                self.wide() as i128 >> 33,
+                self.below(29) as u32,
+            )),
+            8 => Any::Unit(self.pick([None, Some(())])),
+            9 => {
+                let object = json!({ self.text(): [self.price(), 1.0, self.bits(), null] });
+                Any::Json(self.pick([None, Some(Value::Null), Some(object)]))
+            }
+            10 => {
+                let levels = self.pick([60, 101, 125, 130]);
+                Any::Deep(levels, (0..levels).fold(Value::Null, |it, _| Value::Array(vec![it])))
+            }
+            11 => {
+                let (wide, price, text) = (self.wide(), self.price(), self.text());
+                Any::Untagged(self.pick([
+                    Untagged::Small(byte),
+                    Untagged::Large(wide as u64),
+                    Untagged::Wide(wide),
+                    Untagged::Point { x: price },
+                    Untagged::Label { x: price, text },
+                ]))
+            }
+            12 => {
+                let rest = (0..length).map(|_| (self.text(), self.price())).collect();
+                Any::Flat { a: byte, rest }
+            }
+            13 => Any::Sparse { first: self.pick([None, Some(byte)]), second: length as u8 },
+            14 => Any::NoDefault { list: vec![byte; length as usize] },
+            15 => Any::ByPair((0..length).map(|at| ((at, true), byte)).collect()),
+            16 | 17 => {
+                let inner = Box::new(self.value(first, depth + 1));
+                Any::Nested(self.pick([None, Some(None), Some(Some(inner))]))
+            }
+            18 | 19 => Any::List((0..length).map(|_| self.value(first, depth + 1)).collect()),
+            20 | 21 => Any::ByNumber(
+                (0..length).map(|_| (self.wide() as i128, self.value(first, depth + 1))).collect(),
+            ),
+            _ => Any::List(vec![self.value(first, depth + 1), self.value(second, depth + 1)]),
+        }
+    }
+}
+
+/// The types and attributes that people store.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+enum Any {
+    F64(f64),
+    F32(f32),
+    U128(u128),
+    I128(i128),
+    Text(String, char),
+    Bytes(Bytes, Uuid),
+    Time(DateTime<Utc>, NaiveDate),
+    Decimal(Decimal),
+    Unit(Option<()>),
+    Json(Option<Value>),
+    Deep(u8, Value),
+    Untagged(Untagged),
+    Flat {
+        a: u8,
+        #[serde(flatten)]
+        rest: BTreeMap<String, f64>,
+    },
+    Sparse {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        first: Option<u8>,
+        second: u8,
+    },
+    NoDefault {
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        list: Vec<u8>,
+    },
+    ByPair(BTreeMap<(u64, bool), u8>),
+    #[allow(clippy::option_option, reason = "people store it")]
+    Nested(Option<Option<Box<Any>>>),
+    List(Vec<Any>),
+    ByNumber(BTreeMap<i128, Any>),
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Untagged {
+    Small(u8),
+    Large(u64),
+    Wide(u128),
+    Point { x: f64 },
+    Label { x: f64, text: String },
+}
+
+impl Any {
+    /// Returns true if JSON, or else postcard, can keep the value. These are the rules of docs/collections.md.
+    fn is_kept(&self, is_json: bool) -> bool {
+        match self {
+            Self::F64(number) => !is_json || number.is_finite(),
+            Self::F32(number) => !is_json || number.is_finite(),
+            Self::Unit(Some(())) | Self::Nested(Some(None)) => !is_json,
+            Self::Json(Some(value)) => is_json && !value.is_null(),
+            Self::Deep(levels, _) => is_json && *levels < 100,
+            Self::Untagged(Untagged::Large(number)) => is_json && *number > 255,
+            Self::Untagged(Untagged::Wide(_) | Untagged::Label { .. }) => false,
+            Self::Untagged(_) | Self::Decimal(_) | Self::Sparse { first: None, .. } => is_json,
+            Self::Flat { rest, .. } => is_json && !rest.contains_key("a"),
+            Self::NoDefault { list } => !list.is_empty(),
+            Self::ByPair(map) => !is_json || map.is_empty(),
+            Self::Nested(Some(Some(inner))) => inner.is_kept(is_json),
+            Self::List(items) => items.iter().all(|item| item.is_kept(is_json)),
+            Self::ByNumber(map) => map.values().all(|item| item.is_kept(is_json)),
+            _ => true,
+        }
+    }
+}
+
+type RowKey = (i64, String);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Row {
+    name: String,
+    price: f64,
+    #[serde(skip)]
+    cached: u8,
+    #[serde(with = "quorate_guest::chrono::serde::ts_seconds")]
+    time: DateTime<Utc>,
+    value: Any,
+}
+
+impl Row {
+    /// Returns the row without the parts that its attributes leave out.
+    fn as_stored(&self) -> Self {
+        let time = DateTime::from_timestamp(self.time.timestamp(), 0).expect("in range");
+        Self { cached: 0, time, ..self.clone() }
+    }
+
+    fn unique_name(&self) -> Option<String> {
+        Some(self.name.clone()).filter(|name| !name.is_empty())
+    }
+}
+
+const BY_NAME: Index<String, RowKey, Row> = Index::unique("by-name", Row::unique_name);
+const BY_PRICE: Index<u64, RowKey, Row> = Index::new("by-price", |row| Some(row.price.to_bits()));
+const BY_LOSSY: Index<(u8, DateTime<Utc>), RowKey, Row> =
+    Index::new("by-lossy", |row| Some((row.cached, row.time)));
+
+/// The collections of one case. `Debug` shows all digits of a float, so it serves to compare values.
+struct Case<C> {
+    table: Table<RowKey, Row, C>,
+    has_indexes: bool,
+    is_json: bool,
+    rows: BTreeMap<RowKey, Row>,
+    last: Option<Any>,
+}
+
+impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
+    const LAST: Item<Any, C> = Item::new("last");
+
+    fn run(cx: &mut Context<Model>, draw: &mut Draw) -> Result<()> {
+        let has_indexes = draw.below(4) > 0;
+        let table =
+            Table::new("rows", if has_indexes { &[&BY_NAME, &BY_PRICE, &BY_LOSSY] } else { &[] });
+        let is_json = C::NAME == "json";
+        let mut case = Self { table, has_indexes, is_json, rows: BTreeMap::new(), last: None };
+        let types = [draw.bits(), draw.bits()];
+        for _ in 0..12 {
+            let (key, ty) = (draw.key(), draw.pick(types));
+            if draw.below(5) == 0 {
+                case.table.remove(cx, &key)?;
+                case.rows.remove(&key);
+            } else {
+                let (name, price, time) = (draw.text(), draw.price(), draw.time());
+                let cached = draw.below(3) as u8;
+                case.write(cx, &key, &Row { name, price, cached, time, value: draw.value(ty, 0) });
+            }
+            let read = case.table.get(cx, &key)?;
+            assert_eq!(format!("{read:?}"), format!("{:?}", case.rows.get(&key)));
+            assert_eq!(format!("{:?}", Self::LAST.get(cx)?), format!("{:?}", case.last));
+            assert_eq!(stored(cx)?, case.expected_bytes());
+        }
+        if has_indexes {
+            case.check_pages(cx, draw)?;
+        }
+        case.rows.keys().try_for_each(|key| case.table.remove(cx, key))?;
+        Self::LAST.remove(cx)?;
+        assert_eq!(stored(cx)?, BTreeMap::new());
+        Ok(())
+    }
+
+    fn write(&mut self, cx: &mut Context<Model>, key: &RowKey, row: &Row) {
+        let unfit = (!row.value.is_kept(self.is_json)).then_some(Error::NOT_ENCODABLE);
+        let set = Self::LAST.set(cx, &row.value);
+        assert_eq!(set.as_ref().err().map(Error::code), unfit, "{:?}: {set:?}", row.value);
+        if set.is_ok() {
+            self.last = Some(row.value.clone());
+        }
+        let mut others = self.rows.iter().filter(|(other, _)| *other != key);
+        let is_taken = self.has_indexes
+            && others.any(|(_, other)| other.unique_name().as_ref() == Some(&row.name));
+        let expected = unfit.or_else(|| is_taken.then_some(Error::NOT_UNIQUE));
+        let inserted = self.table.insert(cx, key, row);
+        assert_eq!(inserted.as_ref().err().map(Error::code), expected, "{row:?}: {inserted:?}");
+        if inserted.is_ok() {
+            self.rows.insert(key.clone(), row.as_stored());
+        }
+    }
+
+    /// Returns the store with the bytes that serde_json and postcard write, and with indexes built from the rows.
+    fn expected_bytes(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
+        fn encode(value: &impl Serialize, is_json: bool) -> Vec<u8> {
+            let json = || serde_json::to_vec(value).expect("it is kept");
+            if is_json { json() } else { postcard::to_allocvec(value).expect("it is kept") }
+        }
+        let mut store = BTreeMap::new();
+        store.extend(self.last.iter().map(|last| (b"last\0".to_vec(), encode(last, self.is_json))));
+        for (key, row) in &self.rows {
+            store.insert(stored_key("rows", key), encode(row, self.is_json));
+            let entries = [
+                row.unique_name().map(|name| stored_key("by-name", &(name, key))),
+                Some(stored_key("by-price", &(row.price.to_bits(), key))),
+                Some(stored_key("by-lossy", &(row.cached, row.time, key))),
+            ];
+            let entries = entries.into_iter().flatten().filter(|_| self.has_indexes);
+            store.extend(entries.map(|entry| (entry, Vec::new())));
+        }
+        store
+    }
+
+    /// Reads some rows by their price, in pages. Each cursor must be that of the last row on its page.
+    fn check_pages(&self, cx: &ReadContext, draw: &mut Draw) -> Result<()> {
+        let (hidden, limit) = (draw.key().0, 1 + draw.below(3) as usize);
+        let mut expected: Vec<_> = self.rows.iter().filter(|(key, _)| key.0 != hidden).collect();
+        expected.sort_by_key(|(_, row)| row.price.to_bits());
+        let (mut rest, mut after) = (&expected[..], None);
+        loop {
+            let rows = self.table.range_by(cx, &BY_PRICE, ..);
+            let page =
+                rows.page_where(after.as_deref(), limit as u32, |(key, _)| key.0 != hidden)?;
+            let items;
+            (items, rest) = rest.split_at(limit.min(rest.len()));
+            assert_eq!(format!("{:?}", page.items), format!("{items:?}"));
+            after = items.last().filter(|_| !rest.is_empty()).map(|(key, row)| {
+                let position = stored_key("", &(row.price.to_bits(), key));
+                position[1..].iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}"))
+            });
+            assert_eq!(page.next, after);
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn stored_key(collection: &str, key: &impl EncodeKey) -> Vec<u8> {
+    let mut stored = [collection.as_bytes(), &[0]].concat();
+    key.encode(&mut stored);
+    stored
+}
+
+fn stored(cx: &ReadContext) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+    Ok(cx.store().scan(&[], &[], Order::Ascending, 1000, 1 << 20)?.into_iter().collect())
+}
+
+/// Its command is the seed of a case. It panics if the case fails, and otherwise leaves no data.
+pub(crate) struct Model;
+
+impl Module for Model {
+    const STATE_VERSION: u32 = 1;
+    type Codec = Json;
+    type Command = u64;
+    type Response = ();
+    type Query = ();
+    type Answer = ();
+    type Request = ();
+
+    fn command(cx: &mut Context<Self>, seed: u64) -> Result<()> {
+        let draw = &mut Draw(seed);
+        if draw.below(3) > 0 {
+            Case::<Json>::run(cx, draw)
+        } else {
+            Case::<Postcard>::run(cx, draw)
+        }
+    }
+
+    fn query(_: &ReadContext, (): ()) -> Result<()> {
+        Ok(())
+    }
+}
+
+export_module!(Model, name: "model");

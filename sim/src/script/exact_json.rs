@@ -1,0 +1,93 @@
+//! JSON that keeps all digits of its integers. `serde_json::Value` rounds those beyond 64 bits.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Deserializer, de};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+#[derive(Debug, Clone)]
+pub(super) enum ExactJson {
+    /// The digits of an integer beyond 64 bits.
+    LongInteger(String),
+    Scalar(Value),
+    List(Vec<Self>),
+    Object(BTreeMap<String, Self>),
+}
+
+impl ExactJson {
+    pub(super) const NULL: Self = Self::Scalar(Value::Null);
+}
+
+impl<'de> Deserialize<'de> for ExactJson {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let raw = Box::<RawValue>::deserialize(deserializer)?;
+        let text = raw.get();
+        let is_integer = || text.trim_start_matches('-').bytes().all(|byte| byte.is_ascii_digit());
+        // This also limits the depth of the recursion.
+        match serde_json::from_str(text).map_err(de::Error::custom)? {
+            Value::Array(_) => serde_json::from_str(text).map(Self::List),
+            Value::Object(_) => serde_json::from_str(text).map(Self::Object),
+            Value::Number(number) if number.is_f64() && is_integer() && text != "-0" => {
+                Ok(Self::LongInteger(text.to_owned()))
+            }
+            scalar => Ok(Self::Scalar(scalar)),
+        }
+        .map_err(de::Error::custom)
+    }
+}
+
+impl PartialEq for ExactJson {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::LongInteger(left), Self::LongInteger(right)) => left == right,
+            (Self::Scalar(left), Self::Scalar(right)) => left == right,
+            (Self::List(left), Self::List(right)) => left == right,
+            (Self::Object(left), Self::Object(right)) => left == right,
+            // JavaScript writes the float 1e20 with all its zeros.
+            (Self::LongInteger(digits), Self::Scalar(float))
+            | (Self::Scalar(float), Self::LongInteger(digits)) => {
+                float.as_f64().is_some_and(|float| float.to_string() == *digits)
+            }
+            _ => false,
+        }
+    }
+}
+
+impl fmt::Display for ExactJson {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::LongInteger(digits) => f.write_str(digits),
+            Self::Scalar(scalar) => scalar.fmt(f),
+            Self::List(items) => {
+                write!(f, "[{}]", items.iter().map(Self::to_string).collect::<Vec<_>>().join(","))
+            }
+            Self::Object(fields) => {
+                let fields =
+                    fields.iter().map(|(name, it)| format!("{}:{it}", Value::from(&**name)));
+                write!(f, "{{{}}}", fields.collect::<Vec<_>>().join(","))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn json(text: &str) -> ExactJson {
+        serde_json::from_str(text).expect("valid JSON")
+    }
+
+    #[test]
+    fn long_integers_are_compared_and_shown_with_all_digits() {
+        let text = r#"{"a":[100000000000000000001,1.0],"b":"\n"}"#;
+        assert_eq!(json(text).to_string(), text);
+        assert_eq!(json(text), json(r#"{ "b": "\u000a", "a": [100000000000000000001, 1.00] }"#));
+        assert_ne!(json(text), json(&text.replace("001,", "999,")));
+        assert_ne!(json("-9223372036854775809"), json("-9223372036854775810"));
+        assert_ne!(json("100000000000000000001"), json("1e20"));
+        assert_eq!(json("100000000000000000000"), json("1e20"));
+    }
+}
