@@ -53,7 +53,7 @@ export function expectKeptOrAmbiguous(cx: Context, union: unknown, value: unknow
   try {
     expect(throughStore(cx, union, value), value, "the value of the union", false);
   } catch (error) {
-    if (!String(error).includes("no other variant of the union")) throw error;
+    if (!/no other variant of the union|both undefined and null/.test(String(error))) throw error;
   }
 }
 

@@ -24,6 +24,13 @@ pub fn json(probe: &mut Probe, input: &[u8]) {
         return;
     }
     let rewritten = run(probe, &format!("return rewritten({})", byte_string(input)));
+    // The runtime keeps each integer exactly, also one that is too large for the `f64` of serde_json.
+    if input
+        .split(|byte| !byte.is_ascii_digit())
+        .any(|digits| digits.len() > f64::MAX_10_EXP as usize)
+    {
+        return;
+    }
     let actual: Option<Value> =
         rewritten.as_str().map(|json| serde_json::from_str(json).expect("valid JSON"));
     let expected: Option<Value> = serde_json::from_slice(input).ok();
