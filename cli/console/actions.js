@@ -1,5 +1,6 @@
 // Buttons that do something, and dialogs.
 
+/** @import { Cluster } from "./cluster.js" */
 /** @import { Content, Properties } from "./elements.js" */
 import { messageOf } from "./api.js";
 import { create } from "./elements.js";
@@ -31,6 +32,18 @@ export function button(title, output, work, properties = {}) {
     element.ariaBusy = null;
   };
   return create("button", { type: "button", onclick: run, ...properties }, title);
+}
+
+/**
+ * Disables buttons while the cluster has no leader, and says so in their tooltip.
+ * @param {Cluster} cluster
+ * @param {Iterable<HTMLButtonElement>} buttons
+ */
+export function requireLeader({ leader }, buttons) {
+  for (const element of buttons) {
+    element.disabled = !leader;
+    element.title = leader ? "" : "This needs a leader, and the console knows none at the moment.";
+  }
 }
 
 /**

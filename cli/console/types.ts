@@ -7,6 +7,7 @@ export interface Report {
   leader?: string;
   problems: string[];
   notes: string[];
+  backup: { ok: boolean; lines: string[]; archives: unknown[] };
   nodes: ((Status | { "node-id": string; client: string; error: string }) & { problems: string[] })[];
 }
 

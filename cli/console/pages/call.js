@@ -3,7 +3,7 @@
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Variant } from "../schema.js" */
 /** @import { CallKind, Schema } from "../types.js" */
-import { button } from "../actions.js";
+import { button, requireLeader } from "../actions.js";
 import { callModule, getFromNode, hasCode, postToNode } from "../api.js";
 import { create, docComment, heading, panel, soft } from "../elements.js";
 import { fieldsOf } from "../form.js";
@@ -115,6 +115,7 @@ export function openCall(main, cluster) {
     );
   };
   const kinds = [radio("query", "Query"), radio("command", "Command, which may change data")];
+  const sendButton = button("Send", output, send, { class: "main", type: "submit" });
   main.append(
     heading("Call the module"),
     create(
@@ -123,11 +124,12 @@ export function openCall(main, cluster) {
       create("div", { class: "buttons" }, kinds, choice),
       form,
       create("label", {}, "JSON", payload),
-      create("div", { class: "buttons" }, button("Send", output, send, { class: "main", type: "submit" })),
+      create("div", { class: "buttons" }, sendButton),
     ),
     output,
   );
   return async () => {
+    requireLeader(cluster, [sendButton]);
     const hash = cluster.newest?.module?.hash;
     if (module && (!hash || module.hash === hash)) return;
     const schema = await getFromNode(cluster.readerId(), "/v1/modules/active/schema").catch((error) => {

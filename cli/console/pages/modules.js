@@ -3,7 +3,7 @@
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Content } from "../elements.js" */
 /** @import { Activation, ModuleCheck, ModuleName, ModuleOverview } from "../types.js" */
-import { ask, button } from "../actions.js";
+import { ask, button, requireLeader } from "../actions.js";
 import { getFromNode, hasCode, judgeDryRun, messageOf, postToNode } from "../api.js";
 import { badge, create, facts, heading, list, notice, panel, short, table } from "../elements.js";
 import { count, dateAndTime, moduleName } from "../format.js";
@@ -175,13 +175,16 @@ export function openModules(main, cluster) {
   );
   main.append(heading("Change the module"), panel(controls), output, state);
   return async () => {
+    requireLeader(cluster, controls.querySelectorAll("button"));
     const overview = await getOverview(cluster.readerId());
     const { migration, history, refused } = overview;
     /** @type {(activation: Activation) => Content} */
     const action = (activation) => {
       if (activation === history.at(-1)) return badge("good", "active");
       const canReturn = activation.kept && activation.hash !== overview.active && !migration;
-      return canReturn && button("Return to it", output, () => deployment.rollBack(activation));
+      return (
+        canReturn && cluster.leader && button("Return to it", output, () => deployment.rollBack(activation))
+      );
     };
     const activations = table(
       [

@@ -1,10 +1,10 @@
-// The first page: the main figures, the nodes, the charts and the events.
+// The first page: the main figures, the nodes, the backup, the charts and the events.
 
 /** @import { Cluster } from "../cluster.js" */
 /** @import { Content } from "../elements.js" */
 /** @import { ClusterEvent, Recorder } from "../recorder.js" */
 import { chart } from "../chart.js";
-import { create, detail, heading, panel, short, soft, table } from "../elements.js";
+import { create, detail, heading, list, notice, panel, short, soft, table } from "../elements.js";
 import { count, dateAndTime } from "../format.js";
 import { update } from "../update.js";
 import { nodeTable } from "./nodes.js";
@@ -25,12 +25,14 @@ const CHARTS = [
  */
 export function openOverview(main, cluster, recorder) {
   const [figures, charts] = [create("div", { class: "panel figures" }), create("div", { class: "charts" })];
-  const [nodes, events, output] = [panel(), panel(), create("div")];
+  const [nodes, events, output, backup] = [panel(), panel(), create("div"), create("div")];
   main.append(
     figures,
     heading("Nodes"),
     output,
     nodes,
+    heading("Backup"),
+    backup,
     heading("Load", soft("up to 30 minutes, since this page was opened; shaded while not healthy")),
     charts,
     heading("Events", soft("as this page has seen them")),
@@ -52,6 +54,7 @@ export function openOverview(main, cluster, recorder) {
   return async () => {
     update(figures, mainFigures(cluster));
     update(nodes, nodeTable(cluster, recorder, output));
+    update(backup, backupView(cluster));
     update(events, eventTable(recorder.events));
     drawCharts();
   };
@@ -74,6 +77,14 @@ function mainFigures({ report, nodes, leader, newest }) {
     figure("Sessions", newest && count(newest.sessions)),
     figure("Log entry", newest && count(newest["committed-index"])),
   ];
+}
+
+/** @param {Cluster} cluster */
+function backupView({ report }) {
+  if (!report) return notice("unknown", "Unknown, because the console has no contact.");
+  const { ok, lines, archives } = report.backup;
+  if (archives.length === 0) return notice("unknown", list(lines));
+  return notice(ok ? "good" : "warning", list(lines));
 }
 
 /** @param {ClusterEvent[]} events */

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use hyper::Method;
 use quorate_backup::ClusterId;
 use quorate_node::admin::{
-    ActivatedModuleInfo, ActivationOptions, ArchiveInfo, CheckReport, ClosedSession, Collections,
-    ConversionRequest, ConversionResponse, DataAt, Done, Drain, Entries, EntrySelection, HashAt,
-    Invitation, LimitChanges, LimitsInfo, MemberStatus, ModuleLines, ModuleOverview, NewMember,
-    SessionInfo, SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
+    ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport, CheckReport, ClosedSession,
+    Collections, ConversionRequest, ConversionResponse, DataAt, Done, Drain, Entries,
+    EntrySelection, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus, ModuleLines,
+    ModuleOverview, NewMember, SessionInfo, SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
 };
 use quorate_node::compat::VIEW_PATH;
 use quorate_node::modules::{DryRunReport, Mode};
@@ -214,6 +214,12 @@ impl AdminClient {
 
     pub(crate) async fn archive(&self) -> Result<ArchiveInfo> {
         self.get("/v1/archive").await
+    }
+
+    #[allow(dead_code, reason = "for `backup run` and `backup verify`")]
+    pub(crate) async fn report_backup(&self, report: &BackupReport) -> Result<()> {
+        let body = serde_json::to_vec(report).expect("the report can be written as JSON");
+        self.request(Method::POST, "/v1/backup", body.into()).await.map(drop)
     }
 
     /// Sends any request. The console passes on those of its page with this.

@@ -6,6 +6,7 @@
 
 mod access;
 pub(crate) mod api;
+mod backup;
 mod data;
 mod error;
 mod hash;
@@ -76,6 +77,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/modules/{hash}/schema", get(modules::schema))
         .route("/v1/log", get(log::log))
         .route("/v1/archive", get(log::archive))
+        .route(backup::PATH, post(backup::receive))
         .route("/v1/snapshots", post(snapshots::begin))
         .route("/v1/snapshots/{id}", get(snapshots::show).delete(snapshots::end))
         .route("/v1/snapshots/{id}/{chunk}", get(snapshots::chunk))
@@ -92,7 +94,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
                         /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
                         /v1/modules/HASH/check, /v1/modules/HASH/activate, \
                         /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \
-                        /v1/snapshots/ID/CHUNK, /v1/log, /v1/archive";
+                        /v1/snapshots/ID/CHUNK, /v1/log, /v1/archive, /v1/backup";
             HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, "no such path").hint(hint)
         })
         .method_not_allowed_fallback(async || {

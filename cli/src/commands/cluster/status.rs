@@ -1,5 +1,7 @@
 //! `quorate cluster status`: shows the status of every node, and judges the cluster.
 
+mod backup;
+
 use std::time::Duration;
 
 use quorate_node::admin::{ConsistencyOutcome, LAG_MAX, MemberInfo, MemberStatus, Role, Status};
@@ -7,6 +9,7 @@ use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use self::backup::BackupVerdict;
 use crate::client::admin_api::AdminClient;
 use crate::client::http::RequestError;
 use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
@@ -20,6 +23,9 @@ pub(crate) const HELP: &str = "\
 Asks all endpoints and all members. Exit code 5 if there is a problem, such as no leader, a node that
 does not answer or still copies the data, or nodes of different clusters. A role with `?` means that
 the node has lost contact.
+
+The last lines say which times the backup can restore, and when that was verified. They do not
+change the exit code.
 
 Examples:
   quorate cluster status
@@ -43,6 +49,8 @@ pub(crate) struct ClusterReport {
     /// The members and the invited nodes, as the leader sees them. Empty if the leader does not
     /// answer.
     members: Vec<MemberStatus>,
+    /// A cluster can be healthy without a backup.
+    backup: BackupVerdict,
 }
 
 #[derive(Debug, Serialize)]
@@ -96,7 +104,10 @@ impl ClusterReport {
         let mut leader = LeaderClient::new(options, deadline).at(leader.admin.clone());
         let get = async |admin: AdminClient| admin.members().await;
         let members = match leader.request(UnconfirmedPolicy::Retry, get).await {
-            Err(error) if error.slug() == Slug::NodeTooOld => Ok(Vec::new()),
+            // Nodes of 0.1.2 do not list the members for the role `backup`.
+            Err(error) if matches!(error.slug(), Slug::NodeTooOld | Slug::NotAllowed) => {
+                Ok(Vec::new())
+            }
             members => members,
         };
         Ok(Self::new(survey, members.map_err(|error| error.message())))
@@ -124,11 +135,12 @@ impl ClusterReport {
         notes.extend(
             members.iter().filter_map(|it| Some(format!("node {}: {}", it.id, it.note.as_ref()?))),
         );
+        let backup = BackupVerdict::new(survey.statuses());
         notes.extend(survey.stray_endpoints);
         let nodes: Vec<_> =
             survey.nodes.into_iter().map(|node| NodeReport::new(node, &members)).collect();
         problems.extend(nodes.iter().flat_map(|node| node.problems.clone()));
-        Self { healthy: problems.is_empty(), leader, problems, notes, nodes, members }
+        Self { healthy: problems.is_empty(), leader, problems, notes, nodes, members, backup }
     }
 
     /// Returns the addresses of the nodes.
@@ -168,7 +180,8 @@ impl ClusterReport {
             row.push(addresses([&member.client, info.map_or("?", |it| &it.raft), &member.admin]));
             row
         });
-        self.notes.iter().fold(format_table(&header, rows), |text, note| text + "\n" + note)
+        let notes = self.notes.iter().chain(&self.backup.lines);
+        notes.fold(format_table(&header, rows), |text, note| text + "\n" + note)
     }
 }
 

@@ -36,7 +36,7 @@ pub(super) struct Operator {
 enum Rights {
     Nothing,
     Read,
-    /// Only the status, the log and snapshots.
+    /// Only the status, the list of members, the log, snapshots, and its reports.
     Backup,
     Everything,
 }
@@ -118,7 +118,9 @@ fn reads_all_data(request: &Request) -> bool {
 }
 
 fn is_for_backup(request: &Request) -> bool {
-    ["/v1/status", "/v1/log", "/v1/snapshots"].iter().any(|path| is_below(request, path))
+    let paths = ["/v1/status", "/v1/log", "/v1/snapshots", super::backup::PATH];
+    paths.iter().any(|path| is_below(request, path))
+        || (request.uri().path() == "/v1/members" && !is_change(request))
 }
 
 /// Returns true if the request is for `path`, or for a path below it.
@@ -182,7 +184,8 @@ impl AuditLine {
         // A backup asks every few seconds, also if there are no new entries.
         let is_empty_read = self.path == "/v1/log"
             && [StatusCode::NO_CONTENT, StatusCode::GATEWAY_TIMEOUT].contains(&parts.status);
-        self.is_needed = !without_effect.contains(&parts.status) && !is_empty_read;
+        let is_report = self.path == super::backup::PATH && parts.status.is_success();
+        self.is_needed = !without_effect.contains(&parts.status) && !is_empty_read && !is_report;
         // These responses are in memory already.
         let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
         let outcome: Outcome = serde_json::from_slice(&body).unwrap_or_default();

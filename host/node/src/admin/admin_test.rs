@@ -139,6 +139,33 @@ async fn bad_requests_are_refused_in_json() {
     }
 }
 
+#[tokio::test]
+async fn status_has_the_newest_report_of_each_archive_and_kind() {
+    let server = starting_node().await;
+    let send = async |kind: &str, archive: &str, problem: &str| {
+        let report = serde_json::json!({
+            "kind": kind, "archive": archive, "cluster-id": "ab", "problem": problem,
+        });
+        post(&server, "/v1/backup", &report.to_string()).await.0
+    };
+    let reports = async || {
+        let status: Status = serde_json::from_str(&get(&server, "/v1/status").await.1).unwrap();
+        Vec::from_iter(status.backup.into_iter().map(|it| it.report.problem.unwrap()))
+    };
+    assert!(reports().await.is_empty());
+    for (kind, archive, problem) in
+        [("copy", "/a", "1"), ("verification", "/a", "2"), ("copy", "/b", "3"), ("copy", "/a", "4")]
+    {
+        assert_eq!(send(kind, archive, problem).await, "204 No Content");
+    }
+    assert_eq!(send("guess", "/a", "5").await, "400 Bad Request");
+    assert_eq!(reports().await, ["2", "3", "4"]);
+    for archive in 0..20 {
+        send("copy", &format!("/{archive}"), &"ä".repeat(600)).await;
+    }
+    assert_eq!(reports().await, vec!["ä".repeat(500); 16]);
+}
+
 /// A page in an operator's browser can send requests to any address. Its owner can also make a name
 /// resolve to the address of a node (DNS rebinding).
 #[tokio::test]
@@ -317,6 +344,10 @@ async fn operators_have_the_rights_of_their_certificate() {
         ("vault.backup", "GET", "/v1/log?from=1", ok),
         ("vault.backup", "POST", "/v1/snapshots", ok),
         ("vault.backup", "GET", "/v1/snapshots/x/0", ok),
+        ("vault.backup", "POST", "/v1/backup", ok),
+        ("bob.viewer", "POST", "/v1/backup", forbidden),
+        ("vault.backup", "GET", "/v1/members", ok),
+        ("vault.backup", "POST", "/v1/members", forbidden),
         ("vault.backup", "GET", "/v1/sessions", forbidden),
         ("vault.backup", "GET", "/v1/data", forbidden),
         ("vault.backup", "POST", "/v1/modules", forbidden),
@@ -352,7 +383,7 @@ async fn operators_have_the_rights_of_their_certificate() {
         };
         assert!(text.lines().any(is_line), "{name} {path} is missing in {text}");
     }
-    assert_eq!(text.lines().count(), 12, "{text}");
+    assert_eq!(text.lines().count(), 14, "{text}");
 
     // Strangers do not reach the API.
     let mut stream = connect(tls(&foreign, &["eve.admin"])).await.unwrap();

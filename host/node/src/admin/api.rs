@@ -5,6 +5,7 @@
 //! reader of a response ignores unknown fields. An enum in a response has a variant `Unknown`, for the
 //! values of later releases.
 
+mod backup;
 mod data;
 mod dry_run;
 mod errors;
@@ -18,6 +19,7 @@ mod status;
 
 use std::fmt;
 
+pub use backup::*;
 pub use data::*;
 pub use dry_run::*;
 pub use errors::*;

@@ -13,6 +13,7 @@ use quorate_runtime::metrics::{Metrics, Slug, TrapCode};
 use tokio::sync::{Notify, Semaphore};
 
 use super::api::ErrorCode;
+use super::backup::BackupReports;
 use super::error::HttpError;
 use super::snapshots::ExportedSnapshots;
 use crate::config::Config;
@@ -38,6 +39,7 @@ pub(crate) struct AdminState {
     pub(super) apply_status: Arc<ApplyStatus>,
     pub(super) module_log: ModuleLog,
     pub(super) snapshots: ExportedSnapshots,
+    pub(super) backup_reports: BackupReports,
     pub(super) uploads: Semaphore,
     /// Counts client connections.
     pub(super) client_socket: Arc<dyn ClientSocket>,
@@ -74,6 +76,7 @@ impl AdminState {
             apply_status,
             module_log,
             snapshots: ExportedSnapshots::new(node, driver.clone()),
+            backup_reports: BackupReports::default(),
             uploads: Semaphore::new(UPLOADS_MAX),
             client_socket,
             identity: None,

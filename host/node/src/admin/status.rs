@@ -116,6 +116,7 @@ impl AdminState {
             disk: None,
             certificate: self.certificate_warning(),
             consistency_check: consistency_check(&self.apply_status),
+            backup: self.backup_reports.list(self.driver.now()),
         };
         if let Some(group) = self.started() {
             fill(&mut status, group);

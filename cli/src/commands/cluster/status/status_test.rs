@@ -59,7 +59,8 @@ NODE  NAME    ROLE         TERM  LAST LOG  COMMITTED  APPLIED  SESSIONS  MODULE 
 1     node-1  leader       3     1200      1200       1199     2         kv 0.1.0 (01234567)  62s     0.1.0            10.0.0.1:7400,7401,7402
 2     node-2  follower     3     1200      1200       1199     2         kv 0.1.0 (01234567)  62s     0.1.0 (0a1b2c3)  10.0.0.2:7400,7401,7402
 3             unreachable                                                                                              10.0.0.3:7400,7401,7402
-node 2: drained, until `quorate cluster drain --off` or a restart";
+node 2: drained, until `quorate cluster drain --off` or a restart
+backup: unknown; the nodes have no report of `quorate backup run` since they started";
     assert_eq!(report.text(), expected);
 }
 
@@ -143,4 +144,55 @@ fn leader_tells_which_members_do_not_help() {
     assert_eq!(with(3, false, true, 5, "copies the data, 5 entries behind"), joining);
     assert_eq!(with(2, false, true, 0, "spare"), joining);
     assert_eq!(with(3, false, true, 0, "spare"), "");
+}
+
+/// Returns the JSON of the backup's verdict, if each node has these reports: `kind`, age, and changed fields.
+fn backup(nodes: &[&[(&str, u64, serde_json::Value)]]) -> serde_json::Value {
+    let received = |(kind, age, changes): &(&str, u64, serde_json::Value)| {
+        let mut report = json!({
+            "kind": kind, "archive": "/a", "cluster-id": "ab", "age-seconds": age,
+            "restorable": { "from": "monday", "to": "friday" },
+        });
+        report.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        serde_json::from_value(report).unwrap()
+    };
+    let report = changed(|statuses| {
+        for (status, reports) in statuses.iter_mut().zip(nodes) {
+            status.backup = reports.iter().map(received).collect();
+        }
+    });
+    assert!(report.healthy);
+    json!(report)["backup"].take()
+}
+
+#[test]
+fn backup_is_ok_with_a_recent_copy_and_a_recent_verification() {
+    let verdict = backup(&[&[("copy", 5, json!({}))], &[("verification", 9000, json!({}))]]);
+    let lines = ["backup /a: can be restored from monday to friday", "backup /a: verified 2 h ago"];
+    assert_eq!((&verdict["ok"], &verdict["lines"]), (&json!(true), &json!(lines)));
+    for alone in ["copy", "verification"] {
+        let verdict = backup(&[&[(alone, 5, json!({}))]]);
+        assert_eq!(verdict["ok"], false);
+        assert!(verdict["lines"].to_string().contains("no report"), "{verdict}");
+    }
+    assert_eq!(backup(&[])["ok"], false);
+}
+
+#[test]
+fn doubtful_report_of_the_backup_shows_as_what_it_is() {
+    for (kind, other) in [("copy", "verification"), ("verification", "copy")] {
+        for (age, changes, state, text) in [
+            (200_000, json!({}), "old", "OLD"),
+            (5, json!({ "cluster-id": "cd" }), "other-cluster", "OTHER CLUSTER"),
+            (5, json!({ "problem": "a\ngap" }), "problem", r"a\\ngap"),
+            (5, json!({ "restorable": null }), "problem", "nothing of this cluster"),
+        ] {
+            // The second node has missed the report.
+            let missed = (kind, age + 30, json!({}));
+            let verdict = backup(&[&[(kind, age, changes), (other, 5, json!({}))], &[missed]]);
+            assert_eq!(verdict["ok"], false);
+            assert_eq!(verdict["archives"][0][kind]["state"], state);
+            assert!(verdict["lines"].to_string().contains(text), "{verdict}");
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::ReceivedBackupReport;
 use crate::text;
 
 /// The node as it sees itself.
@@ -15,7 +16,7 @@ pub struct Status {
     /// Random id of the cluster, in hexadecimal. Null until the cluster is formed.
     pub cluster_id: Option<String>,
     pub role: Role,
-    /// Null unless the node is healthy.
+    /// Null unless the node has contact with a leader and a majority.
     #[serde(with = "text::option")]
     pub leader: Option<u64>,
     /// Absent in older releases.
@@ -68,6 +69,9 @@ pub struct Status {
     /// Result of the newest consistency check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistency_check: Option<ConsistencyCheckStatus>,
+    /// The newest reports of the backup since the node started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backup: Vec<ReceivedBackupReport>,
 }
 
 /// The result of a consistency check, which compares the stored data of all nodes.
@@ -134,11 +138,11 @@ pub struct MemberInfo {
     pub voter: bool,
 }
 
-/// The verdict on a node: it is healthy if it is part of a cluster that can serve.
+/// The verdict on a node: it is healthy if it is part of a cluster that can serve, and takes new clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct Health {
-    /// The leader, if the node is healthy. The status has it in a field of its own.
+    /// The leader, if the node is part of a cluster that can serve. The status has it in a field of its own.
     #[serde(skip)]
     pub leader: Option<u64>,
     /// The reason why the node is not healthy.

@@ -1,0 +1,46 @@
+//! Reports of the backup, which the status of a node repeats.
+
+use serde::{Deserialize, Serialize};
+
+/// The state of an archive, as `quorate backup run` or `quorate backup verify` has found it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct BackupReport {
+    pub kind: BackupReportKind,
+    /// An absolute directory, or `s3://BUCKET/PREFIX`.
+    pub archive: String,
+    /// Id of the cluster whose data the archive has, in hexadecimal.
+    pub cluster_id: String,
+    /// Null if nothing can be restored.
+    pub restorable: Option<RestorableTimes>,
+    /// A loss in the archive, or a failure of the command.
+    pub problem: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BackupReportKind {
+    /// From `quorate backup run`, at least every 30 s.
+    Copy,
+    /// From `quorate backup verify`.
+    Verification,
+    /// A kind of a later release.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The oldest and the newest time that can be restored, in RFC 3339.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestorableTimes {
+    pub from: String,
+    pub to: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ReceivedBackupReport {
+    #[serde(flatten)]
+    pub report: BackupReport,
+    /// Time since the node received the report. It does not depend on the clock of the backup.
+    pub age_seconds: u64,
+}

@@ -1,0 +1,59 @@
+//! `/v1/backup`: keeps the newest reports of the backup for the status.
+//!
+//! The reports are only in memory. A disk that is put back cannot bring an old one with it.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use parking_lot::Mutex;
+use quorate_runtime::drive::Instant;
+
+use super::api::{BackupReport, BackupReportKind, ReceivedBackupReport};
+use super::error::HttpError;
+use super::request::JsonBody;
+use super::state::AdminState;
+
+pub(super) const PATH: &str = "/v1/backup";
+/// Both kinds of reports for eight archives.
+const REPORTS_MAX: usize = 16;
+const TEXT_CHARS_MAX: usize = 500;
+
+/// The newest report of each archive and kind, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct BackupReports(Mutex<Vec<(BackupReport, Instant)>>);
+
+impl BackupReports {
+    fn add(&self, report: BackupReport, now: Instant) {
+        let mut reports = self.0.lock();
+        reports.retain(|(old, _)| (old.kind, &old.archive) != (report.kind, &report.archive));
+        if reports.len() == REPORTS_MAX {
+            reports.remove(0);
+        }
+        reports.push((report, now));
+    }
+
+    pub(super) fn list(&self, now: Instant) -> Vec<ReceivedBackupReport> {
+        let received = |(report, at): &(BackupReport, Instant)| ReceivedBackupReport {
+            report: report.clone(),
+            age_seconds: now.saturating_duration_since(*at).as_secs(),
+        };
+        self.0.lock().iter().map(received).collect()
+    }
+}
+
+pub(super) async fn receive(
+    State(admin): State<Arc<AdminState>>,
+    JsonBody(mut report): JsonBody<BackupReport>,
+) -> Result<StatusCode, HttpError> {
+    if report.kind == BackupReportKind::Unknown {
+        return Err(HttpError::invalid("`kind` must be `copy` or `verification`"));
+    }
+    let BackupReport { archive, cluster_id, restorable, problem, .. } = &mut report;
+    let times = restorable.iter_mut().flat_map(|times| [&mut times.from, &mut times.to]);
+    for text in [archive, cluster_id].into_iter().chain(problem).chain(times) {
+        *text = text.chars().take(TEXT_CHARS_MAX).collect();
+    }
+    admin.backup_reports.add(report, admin.driver.now());
+    Ok(StatusCode::NO_CONTENT)
+}
