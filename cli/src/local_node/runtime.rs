@@ -40,7 +40,7 @@ pub(crate) fn compiler() -> CompilerProcess {
 
 /// Returns the compiler for development, which compiles QuickJS only once for all modules.
 pub(crate) fn reusing_compiler() -> CompilerProcess {
-    CompilerProcess::new(own_program(), &["compile", "--reuse"])
+    CompilerProcess::new(own_program(), &["compile", "--reuse"]).patching()
 }
 
 fn own_program() -> PathBuf {

@@ -59,6 +59,13 @@ impl CodeKey {
         Self { engine, module }
     }
 
+    /// Returns the key for code that may be patched, or for code that is not. Both differ from this key, because
+    /// `quorate dev` of 0.1.2 has cached patched code under it.
+    pub(crate) fn marked(self, is_patched: bool) -> Self {
+        let module = *blake3::keyed_hash(&self.module.0, &[is_patched.into()]).as_bytes();
+        Self { module: ModuleHash(module), ..self }
+    }
+
     pub fn engine(self) -> EngineKey {
         self.engine
     }

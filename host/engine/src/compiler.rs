@@ -49,6 +49,8 @@ pub struct CompilerProcess {
     arguments: Vec<OsString>,
     memory_bytes_max: u64,
     time_max: Duration,
+    /// The program may call [`compile_reusing`](crate::compile_reusing).
+    pub(crate) patches_code: bool,
     /// The newest result of all clones, if they share it. It is locked during a compilation.
     shared: Option<Arc<Mutex<Option<Compiled>>>>,
 }
@@ -81,6 +83,7 @@ impl CompilerProcess {
             arguments: arguments.iter().map(OsString::from).collect(),
             memory_bytes_max: MEMORY_BYTES_MAX,
             time_max: TIME_MAX,
+            patches_code: false,
             shared: None,
         }
     }
@@ -90,6 +93,13 @@ impl CompilerProcess {
     #[must_use]
     pub fn shared(self) -> Self {
         Self { shared: Some(Arc::default()), ..self }
+    }
+
+    /// Declares that the program may call [`compile_reusing`](crate::compile_reusing). Engines with another
+    /// compiler never load its code from their cache.
+    #[must_use]
+    pub fn patching(self) -> Self {
+        Self { patches_code: true, ..self }
     }
 
     /// Lowers the limit on the memory of the process to `bytes`. A higher value changes nothing.

@@ -333,17 +333,26 @@ impl Engine {
     }
 
     fn deserialize(&self, compiled: &[u8]) -> wasmtime::Result<Module> {
-        // SAFETY: `compiled` must be unchanged output of a compatible engine. It comes from this
+        // SAFETY: wasmtime trusts `compiled` to be the output of a compatible engine. It comes from this
         // process, from the compiler process that it started, or from the cache. The cache checks
         // a checksum over the code and over the compatibility hash of the engine.
+        //
+        // Only the patching compiler of local tools changes this output: it overwrites the bytes of one data
+        // segment in place (`code_reuse.rs`). That relies on wasmtime copying them into the guest's memory without
+        // interpreting them, which it does not promise. So such code has its own key in the cache.
         #[expect(unsafe_code, reason = "there is no other way to load compiled code")]
         unsafe {
             Module::deserialize(&self.engine, compiled)
         }
     }
 
+    fn code_key(&self, hash: ModuleHash) -> CodeKey {
+        let is_patched = self.compiler.as_ref().is_some_and(|compiler| compiler.patches_code);
+        CodeKey::new(self.key, hash).marked(is_patched)
+    }
+
     fn load_from_cache(&self, hash: ModuleHash) -> Option<Module> {
-        let key = CodeKey::new(self.key, hash);
+        let key = self.code_key(hash);
         let sealed = match self.cache.as_deref()?.get(key) {
             Ok(sealed) => sealed?,
             Err(error) => {
@@ -366,7 +375,7 @@ impl Engine {
 
     fn save_to_cache(&self, hash: ModuleHash, compiled: &[u8]) {
         let Some(cache) = self.cache.as_deref() else { return };
-        let key = CodeKey::new(self.key, hash);
+        let key = self.code_key(hash);
         if let Err(error) = cache.put(key, &cache::seal(key, compiled)) {
             tracing::warn!(%hash, %error, "cannot cache compiled code");
         }
