@@ -70,8 +70,11 @@ impl ClusterFolder {
     /// folder.
     pub(crate) fn add_node(&self, id: u64, host: &str, config: Option<&str>) -> Result<PathBuf> {
         let folder = self.path.join(node_name(id));
+        let read = |file| read_text(&self.path.join(file), FILE_BYTES_MAX);
+        let (keys, clients) = (read(CURVE_KEYS)?, read(CLIENTS)?);
         self.create_certified(&folder, &node_names(id, host))?;
-        self.copy(&[CURVE_KEYS, CLIENTS], &folder)?;
+        create_file(&folder.join(CURVE_KEYS), &keys)?;
+        create_file(&folder.join(CLIENTS), &clients)?;
         if let Some(config) = config {
             create_file(&folder.join("quorate.toml"), config)?;
         }
@@ -133,32 +136,39 @@ impl ClusterFolder {
         Ok(authorities(&self.path)?.iter().any(|own| trusted.contains(own)))
     }
 
-    /// Signs new certificates for all folders that have one. Returns their names.
+    /// Signs new certificates for all folders that have one, or for none. Returns their names.
     pub(crate) fn renew(&self) -> Result<Vec<String>> {
-        let mut renewed = Vec::new();
+        let (mut renewed, mut certificates) = (Vec::new(), Vec::new());
         for folder in self.folders()? {
             let Some(name) = folder.file_name().and_then(|name| name.to_str()) else { continue };
             let certificate = folder.join(CERTIFICATE);
             if !certificate.exists() {
                 continue;
             }
-            let tls = read_tls(&folder)?;
+            let tls = read_tls(&folder).map_err(|error| {
+                error.hint(format!(
+                    "nothing was renewed; put the files of {name} back, or move this folder away to renew the others"
+                ))
+            })?;
             let addresses = tls.addresses().into_iter().map(|address| address.to_string());
             let names: Vec<String> = addresses.chain(tls.names()).collect();
             let key = read_text(&folder.join(KEY), FILE_BYTES_MAX)?;
-            replace_file(&certificate, &self.authority.sign(&key, &names)?)?;
+            certificates.push((certificate, self.authority.sign(&key, &names)?));
             renewed.push(name.to_owned());
         }
+        replace_files(certificates)?;
         Ok(renewed)
     }
 
     /// Creates a folder with a certificate.
     fn create_certified(&self, folder: &Path, names: &[String]) -> Result<()> {
-        create_folder(folder)?;
+        let authorities = read_text(&self.path.join(AUTHORITIES), FILE_BYTES_MAX)?;
         let key = generate_key()?;
+        let certificate = self.authority.sign(&key, names)?;
+        create_folder(folder)?;
         create_file(&folder.join(KEY), &key)?;
-        create_file(&folder.join(CERTIFICATE), &self.authority.sign(&key, names)?)?;
-        self.copy(&[AUTHORITIES], folder)
+        create_file(&folder.join(CERTIFICATE), &certificate)?;
+        create_file(&folder.join(AUTHORITIES), &authorities)
     }
 
     /// Writes the CURVE keys of a client into its folder, and allows it to connect.
@@ -168,12 +178,12 @@ impl ClusterFolder {
         create_file(&folder.join(CURVE_KEYS), &format!("{key}\n"))?;
         let token = quorate_node::identity::bearer_token(&key);
         create_file(&folder.join(quorate_node::identity::TOKEN), &format!("{token}\n"))?;
-        self.copy(&["cluster.pub"], &folder)?;
+        let server_key = read_text(&self.path.join("cluster.pub"), FILE_BYTES_MAX)?;
+        create_file(&folder.join("cluster.pub"), &server_key)?;
         self.edit_clients(|clients| {
             let end = if clients.ends_with('\n') { "" } else { "\n" };
             format!("{clients}{end}{name} {} {rights}\n", key.public_key())
         })?;
-        let server_key = read_text(&self.path.join("cluster.pub"), FILE_BYTES_MAX)?;
         Ok(ClientKeys {
             server_key: server_key.trim().to_owned(),
             public_key: key.public_key().to_string(),
@@ -181,11 +191,13 @@ impl ClusterFolder {
         })
     }
 
+    /// Checks the name, and reads the files that a new client needs, before its folder is created.
     fn check_new_client(&self, name: &str) -> Result<()> {
         if self.has_client(name)? {
             return Err(exists(&format!("{name} in {}", self.path.join(CLIENTS).display())));
         }
-        Ok(())
+        read_text(&self.path.join("cluster.pub"), FILE_BYTES_MAX)?;
+        self.client_lists().map(drop)
     }
 
     fn has_client(&self, name: &str) -> Result<bool> {
@@ -195,21 +207,15 @@ impl ClusterFolder {
 
     /// Changes the list of clients, and the copy of each node.
     fn edit_clients(&self, edit: impl Fn(&str) -> String) -> Result<()> {
-        let folders = self.folders()?;
-        for folder in std::iter::once(&self.path).chain(&folders) {
-            let clients = folder.join(CLIENTS);
-            if clients.is_file() {
-                replace_file(&clients, &edit(&read_text(&clients, FILE_BYTES_MAX)?))?;
-            }
-        }
-        Ok(())
+        let lists = self.client_lists()?.into_iter();
+        replace_files(lists.map(|(file, clients)| (file, edit(&clients))).collect())
     }
 
-    fn copy(&self, files: &[&str], folder: &Path) -> Result<()> {
-        for file in files {
-            create_file(&folder.join(file), &read_text(&self.path.join(file), FILE_BYTES_MAX)?)?;
-        }
-        Ok(())
+    /// Reads the list of clients, and the copy of each node.
+    fn client_lists(&self) -> Result<Vec<(PathBuf, String)>> {
+        let folders = std::iter::once(self.path.clone()).chain(self.folders()?);
+        let files = folders.map(|folder| folder.join(CLIENTS)).filter(|file| file.is_file());
+        files.map(|file| read_text(&file, FILE_BYTES_MAX).map(|clients| (file, clients))).collect()
     }
 
     /// Returns the folders of nodes, operators and clients, sorted by name.
@@ -244,16 +250,19 @@ fn create_file(path: &Path, text: &str) -> Result<()> {
     file.write_all(text.as_bytes()).map_err(|error| file_error("write", path, &error))
 }
 
-/// Replaces a file in one step.
-fn replace_file(path: &Path, text: &str) -> Result<()> {
-    let folder = path.parent().unwrap_or(path);
-    let replace = || {
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
-        file.write_all(text.as_bytes())?;
-        file.persist(path)?;
-        io::Result::Ok(())
-    };
-    replace().map_err(|error| file_error("write", path, &error))
+/// Replaces each file in one step, and only after all new files are written.
+fn replace_files(files: Vec<(PathBuf, String)>) -> Result<()> {
+    let mut written = Vec::new();
+    for (path, text) in files {
+        let failed = |error| file_error("write", &path, &error);
+        let mut file =
+            tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path)).map_err(failed)?;
+        file.write_all(text.as_bytes()).map_err(failed)?;
+        written.push((file.into_temp_path(), path));
+    }
+    written.into_iter().try_for_each(|(file, path)| {
+        file.persist(&path).map_err(|failed| file_error("write", &path, &failed.error))
+    })
 }
 
 fn file_error(action: &str, path: &Path, error: &io::Error) -> CliError {

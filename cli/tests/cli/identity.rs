@@ -203,3 +203,24 @@ fn expired_certificate_of_an_operator_is_named() {
     let error = quorate(folder.path(), status).unwrap_err();
     assert!(error.contains("the certificate prod/admin/tls.crt has expired"), "{error}");
 }
+
+#[test]
+fn command_that_cannot_finish_changes_no_file() {
+    for (command, file, text) in [
+        ("identity renew prod", "bob/tls.key", None),
+        ("identity renew prod", "node-2/tls.crt", Some("no certificate".to_owned())),
+        ("identity client prod billing", "cluster.pub", None),
+        ("identity operator prod carol", "ca.crt", None),
+        ("identity operator prod carol", "node-2/clients", Some("#".repeat(20 << 20))),
+        ("identity remove prod bob", "node-2/clients", Some("#".repeat(20 << 20))),
+    ] {
+        let folder = new_cluster();
+        quorate(folder.path(), "identity operator prod bob").unwrap();
+        let (prod, path) = (folder.path().join("prod"), folder.path().join("prod").join(file));
+        text.map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text)).unwrap();
+        let before = files(&prod);
+        let error = quorate(folder.path(), command).unwrap_err();
+        assert!(error.contains(file), "{command}: {error}");
+        assert!(files(&prod) == before, "{command} has changed files");
+    }
+}

@@ -315,3 +315,20 @@ fn users_need_a_safe_configuration() {
     }
     assert!(load_text(b"", &[("QUORATE_USERS__ACCEPTS_TEST_USERS", "true")]).is_err());
 }
+
+#[test]
+fn error_names_a_character_that_people_cannot_see() {
+    for (line, expected) in [
+        ("id =\u{a0}1", "no-break space (U+00A0)"),
+        ("\u{3000}id = 1", "unusual space"),
+        ("id\u{200b} = 1", "invisible"),
+        ("name = \u{201c}a\u{201d}", "typographic quote"),
+        ("data\u{2013}dir = 'a'", "typographic dash"),
+        ("data-dir = '~/data'", "only a shell expands"),
+    ] {
+        let error = load_text(format!("[node]\n{line}\n").as_bytes(), &[]).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+    let error = load_text(b"", &[("QUORATE_NODE__ID", "1\u{a0}")]).unwrap_err();
+    assert!(error.contains("no-break space"), "{error}");
+}

@@ -94,6 +94,33 @@ pub(super) fn excerpt(file: &Path, text: &str, span: Range<usize>) -> String {
     shown
 }
 
+/// Returns the whole lines of `text` that `span` touches.
+pub(super) fn lines_around(text: &str, span: Range<usize>) -> &str {
+    let [start, end] = [span.start, span.end].map(|at| floor_char_boundary(text, at));
+    let start = text[..start].rfind('\n').map_or(0, |newline| newline + 1);
+    &text[start..text[end..].find('\n').map_or(text.len(), |newline| end + newline)]
+}
+
+/// Returns a hint if `text` has a character that looks like another one, or like none. Text from web pages and word
+/// processors has such characters.
+pub(super) fn misleading_character(text: &str) -> Option<String> {
+    text.chars().find_map(|char| {
+        let (name, advice) = match char {
+            '\u{a0}' | '\u{202f}' => ("a no-break space", "type a plain space"),
+            '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
+                ("an invisible character", "delete it")
+            }
+            '\u{2018}'..='\u{201f}' => ("a typographic quote", "type a plain quote"),
+            '\u{2010}'..='\u{2015}' | '\u{2212}' => ("a typographic dash", "type a plain -"),
+            _ if char.is_whitespace() && !char.is_ascii() => {
+                ("an unusual space", "type a plain space")
+            }
+            _ => return None,
+        };
+        Some(format!("there is {name} (U+{:04X}); {advice}", u32::from(char)))
+    })
+}
+
 fn floor_char_boundary(text: &str, at: usize) -> usize {
     text.floor_char_boundary(at.min(text.len()))
 }

@@ -13,7 +13,7 @@ use serde::Deserialize as _;
 use toml::de::{DeTable, DeValue, Deserializer};
 use toml::{Spanned, Table, Value};
 
-use super::diagnose::excerpt;
+use super::diagnose::{excerpt, lines_around, misleading_character};
 use super::validate::violations;
 use super::{Config, Error, Problem};
 use crate::compat::CONFIG_KEYS;
@@ -232,7 +232,8 @@ fn parse(path: &Path, text: &str) -> Result<Table, Error> {
         let message = error.message().replace('\n', ", ");
         let place = error.span().map(|span| excerpt(path, text, span));
         let place = place.or_else(|| Some(format!("--> {}", path.display())));
-        Problem { message, place, hint: None }.into()
+        let lines = error.span().map(|span| lines_around(text, span));
+        Problem { message, place, hint: lines.and_then(misleading_character) }.into()
     };
     let document = parse_document(text).map_err(refused)?;
     // `Config` is only parsed for its errors, which know their line if they come from the text.
@@ -261,7 +262,7 @@ fn apply(change: &Override, merged: &mut Table) -> Result<(), Error> {
     let refuse = |message: String| Problem {
         message: format!("{}: {message}", change.key),
         place: Some(format!("--> {}", change.origin)),
-        hint: None,
+        hint: misleading_character(&change.value),
     };
     let parts: Vec<&str> = change.key.split('.').collect();
     let value = convert(&parts, &change.value);

@@ -90,6 +90,10 @@ fn node(config: &Config, check: &mut Check) {
     if config.node.data_dir.as_os_str().is_empty() {
         check.fail(&["node.data-dir"], "node.data-dir is empty".to_owned(), None);
     }
+    if config.node.data_dir.starts_with("~") && !config.has_data() {
+        let message = "node.data-dir begins with ~, which only a shell expands".to_owned();
+        check.fail(&["node.data-dir"], message, "write the whole path");
+    }
 }
 
 fn listen(config: &Config, check: &mut Check) {
