@@ -48,6 +48,13 @@ groups:
         annotations:
           summary: The data of the node differs from that of a majority. Replace the node.
 
+      - alert: QuorateClientsRefused
+        expr: quorate_server_refuses_clients == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The node refuses new clients at a limit.
+
       - alert: QuorateDiskFull
         expr: quorate_disk_low == 1
         labels: {severity: critical}

@@ -83,6 +83,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="QuorateStateHashMismatch", job="quorate", instance="a"}', value: 1}
 
+  - name: the client port is full
+    interval: 1m
+    input_series:
+      - {series: 'quorate_server_refuses_clients{job="quorate", instance="a"}', values: 0 1 1}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="QuorateClientsRefused", job="quorate", instance="a"}', value: 1}
+
   - name: the disk fills
     interval: 1m
     input_series:

@@ -112,6 +112,11 @@ pub trait ClientSocket: fmt::Debug + Send + Sync {
     /// Updates the metrics of connections, if this socket counts them.
     fn measure(&self, _metrics: &Metrics) {}
 
+    /// Returns true while the socket is at its limit, and refuses new connections.
+    fn is_full(&self) -> bool {
+        false
+    }
+
     /// Refuses new connections, and closes all others as [`ClientSocket::close`] does.
     fn shut_down(&self) -> BoxFuture<'_, ()>;
 }

@@ -126,6 +126,10 @@ impl ClientSocket for LocalConnections {
         self.0.listener.measure(metrics);
     }
 
+    fn is_full(&self) -> bool {
+        self.0.listener.is_full()
+    }
+
     /// Local connections need no step here, because they end with the gateway.
     fn shut_down(&self) -> BoxFuture<'_, ()> {
         self.0.listener.shut_down()

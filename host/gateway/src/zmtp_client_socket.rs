@@ -70,6 +70,10 @@ impl ClientSocket for ZmtpClientSocket {
         }
     }
 
+    fn is_full(&self) -> bool {
+        self.server.is_full()
+    }
+
     fn shut_down(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.server.shutdown())
     }

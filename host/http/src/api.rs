@@ -216,7 +216,8 @@ impl SimulatedApi {
     /// Serves a connection until it ends.
     pub async fn serve(self, stream: Box<dyn ByteStream>) {
         let counted = Arc::new(Counted::new(&self.1.http_connections));
-        self.0.serve(stream, counted, false).await;
+        let place = self.0.place();
+        self.0.serve(stream, counted, &place).await;
     }
 }
 
@@ -389,10 +390,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn connection_beyond_the_limit_gets_an_answer() {
-        let (server, api, _stop) = start(ApiLimits { calls: 1, ..ApiLimits::new(1) }).await;
-        let connect = || TcpStream::connect(server.address());
-        let _idle = (connect().await.unwrap(), connect().await.unwrap());
+    async fn silent_connections_give_their_places_to_calls() {
+        let limits = ApiLimits { calls: 2, surplus: 1, ..ApiLimits::new(1) };
+        let whole = "POST /v1/call HTTP/1.1\r\nhost: localhost\r\n\r\n";
+        let without_body = "POST /v1/call HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\r\n";
+        for sent in ["", "POST /v1/ca", without_body, whole] {
+            let (server, _api, _stop) = start(limits).await;
+            let mut silent = Vec::new();
+            for _ in 0..5 {
+                let mut stream = TcpStream::connect(server.address()).await.unwrap();
+                stream.write_all(sent.as_bytes()).await.unwrap();
+                silent.push(stream);
+            }
+            let response = post(&server, "/v1/call/add", "").await;
+            assert!(response.contains("the node is starting"), "{sent:?}: {response}");
+            // No time limit has ended the connections: the newest one is still open.
+            let newest = silent.pop().unwrap();
+            let read = std::iter::repeat_with(|| newest.try_read(&mut [0; 1024]));
+            assert!(read.take(3).all(|read| !matches!(read, Ok(0))), "{sent:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn request_beyond_the_limit_gets_an_answer() {
+        let (server, api, _stop) = start(ApiLimits { calls: 0, ..ApiLimits::new(0) }).await;
         let response = post(&server, "/v1/call/add", "").await;
         assert!(
             response.contains("503") && response.contains("too-many-connections"),

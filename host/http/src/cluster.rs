@@ -19,6 +19,7 @@ use quorate_raft::machine::ApplyStatus;
 use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
 use quorate_storage::state::{AppliedView, StateStore};
+use tokio::sync::watch;
 
 /// A follower that has heard nothing from a leader for longer may have missed an activation.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -37,6 +38,8 @@ pub struct Cluster {
     pub live_queries: LiveQueries,
     pub state: StateStore,
     pub apply_status: Arc<ApplyStatus>,
+    /// Has the node's verdict while it has lacked a majority for longer than an election takes.
+    pub lost_majority: watch::Receiver<Option<String>>,
     /// `None` if connections are not encrypted.
     pub key: Option<ClusterKey>,
     /// Connections to the gateway of this node. `None` in tests without sockets, which use `transport`.
@@ -76,6 +79,11 @@ impl Cluster {
         let Some((index, _)) = heard else { return false };
         self.wait_until_applied(index).await;
         true
+    }
+
+    /// Returns the reason why a request should not wait for a leader.
+    pub(crate) fn lost_majority(&self) -> Option<String> {
+        self.lost_majority.borrow().clone()
     }
 
     /// Returns true if all members can serve users.

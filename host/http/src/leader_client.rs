@@ -100,8 +100,8 @@ impl LeaderClient {
         Self { cluster, connections: Mutex::default(), connecting: tokio::sync::Mutex::default() }
     }
 
-    /// Sends a request until the leader gives an outcome that will not change soon, or until `expired`
-    /// completes. Encodes it again for each attempt, because the active module may have changed.
+    /// Sends a request until the leader gives an outcome that will not change soon, until the majority is
+    /// lost, or until `expired` completes. Encodes it again for each attempt, because the active module may have changed.
     /// `make_message` gets a correlation number, the hash of this module and the payload.
     ///
     /// This node has applied the entry of the answer, so it has the module that can decode it.
@@ -120,7 +120,7 @@ impl LeaderClient {
         };
         let Progress { is_one_lost, is_sent, reason } = progress;
         match result {
-            Some(result) => Attempts { result: result.map_err(RequestError::Refused), is_one_lost },
+            Some(result) => Attempts { result, is_one_lost },
             None => {
                 let result = Err(RequestError::NoAnswer(reason.into_owned()));
                 Attempts { result, is_one_lost: is_one_lost || is_sent }
@@ -134,7 +134,7 @@ impl LeaderClient {
         request: &RequestJson,
         make_message: &(impl Fn(u64, ModuleHash, Vec<u8>) -> Frame + Send + Sync),
         progress: &mut Progress,
-    ) -> Result<LeaderAnswer, Problem> {
+    ) -> Result<LeaderAnswer, RequestError> {
         let mut pause = PAUSE_MIN;
         loop {
             let failure = match self.cluster.encode_for_leader(request).await {
@@ -153,10 +153,14 @@ impl LeaderClient {
                     }
                 }
                 Err(EncodeError::NotNow(reason)) => FailedAttempt::not_sent(reason),
-                Err(EncodeError::Refused(problem)) => return Err(problem),
+                Err(EncodeError::Refused(problem)) => return Err(RequestError::Refused(problem)),
             };
             let is_one_lost = progress.is_one_lost || failure.may_be_applied;
             *progress = Progress { is_one_lost, is_sent: false, reason: failure.reason.into() };
+            // Only after an attempt: the leader may have a majority that this node cannot reach.
+            if let Some(problem) = self.cluster.lost_majority() {
+                return Err(RequestError::NoAnswer(problem));
+            }
             self.cluster.driver.sleep(pause.max(failure.pause)).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }

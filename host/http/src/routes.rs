@@ -20,7 +20,7 @@ use crate::api::{Api, ApiClient, ApiOptions};
 use crate::limits::ApiLimits;
 use crate::problem::{Applied, EarlierSender, Problem};
 use crate::sender::Sender;
-use crate::server::{Handler, REQUEST_TIME_MAX};
+use crate::server::{Handler, Place, REQUEST_TIME_MAX};
 use crate::users::Use;
 use crate::{calls, cors, live, schema, streams};
 
@@ -95,10 +95,10 @@ fn metrics_label(uri: &Uri) -> &'static str {
 }
 
 impl<Peer: Sync> Handler<Peer> for Arc<Api> {
-    async fn handle(&self, request: Request<Incoming>, _: &Peer, is_surplus: bool) -> Response {
+    async fn handle(&self, request: Request<Incoming>, _: &Peer, place: &Place) -> Response {
         let (head, body) = request.into_parts();
         let (route, began) = (metrics_label(&head.uri), self.driver.now());
-        let mut response = check_sender(self, &head, body, is_surplus).await;
+        let mut response = check_sender(self, &head, body, place).await;
         if route == "call" && head.headers.contains_key(calls::KEY_HEADER) {
             consider_earlier_attempts(&mut response);
         }
@@ -129,7 +129,7 @@ fn token(headers: &HeaderMap) -> Option<Cow<'_, str>> {
 
 /// Refuses senders with a wrong token, and web pages except those that the operator has allowed. Limits the time of
 /// all other requests.
-async fn check_sender(api: &Arc<Api>, head: &Parts, body: Incoming, is_surplus: bool) -> Response {
+async fn check_sender(api: &Arc<Api>, head: &Parts, body: Incoming, place: &Place) -> Response {
     let ApiOptions { own_name, origins, clients, .. } = &api.options;
     let token = token(&head.headers);
     let token = token.as_deref();
@@ -159,7 +159,7 @@ async fn check_sender(api: &Arc<Api>, head: &Parts, body: Incoming, is_surplus: 
             Ok(sender) => {
                 let response = tokio::select! {
                     biased;
-                    response = route(api, &sender, head, body, is_surplus) => response,
+                    response = route(api, &sender, head, body, place) => response,
                     () = api.after(REQUEST_TIME_MAX, STOP_TIME_MAX) => Err(took_too_long()),
                 };
                 response.map_err(|problem| sender.visible(problem)).into_response()
@@ -195,16 +195,17 @@ async fn route(
     sender: &Sender,
     head: &Parts,
     body: Incoming,
-    is_surplus: bool,
+    place: &Place,
 ) -> Result<Response, Problem> {
     let quotas = &api.users.quotas;
-    let _place = sender.user().map(|user| quotas.take(user, Use::Request)).transpose()?;
+    let _of_user = sender.user().map(|user| quotas.take(user, Use::Request)).transpose()?;
     let bytes_max = sender.user().map_or(BODY_BYTES_MAX, |_| quotas.limits.body_bytes);
     let (body, _memory) = receive_body(api, body, bytes_max).await?;
-    // Only now, because closing a connection with unread bytes can destroy the response.
-    if is_surplus {
+    // Only now, because a client that holds its body back is silent. Also, closing a connection with unread bytes can
+    // destroy the response.
+    if !place.begin_request() {
         let ApiLimits { streams, calls, .. } = api.limits();
-        let detail = format!("this node has {} connections already", streams + calls);
+        let detail = format!("this node has {} busy connections already", streams + calls);
         let title = "the node has too many connections";
         return Err(api.refuse_at_limit("too-many-connections", title, &detail));
     }
@@ -227,6 +228,11 @@ async fn route(
     let name = name.map_err(|_| Problem::invalid("the name in the path is not UTF-8"))?;
     let (name, params, headers) = (name.as_deref(), head.uri.query(), &head.headers);
     let request = &ApiRequest { sender, name, params, headers, body: &body };
+    if matches!(route, Route::Live | Route::Stream | Route::Close)
+        && let Some(problem) = api.started()?.cluster.lost_majority()
+    {
+        return Err(api.gave_up(&problem));
+    }
     // Other handlers than these two are boxed, because the largest one decides the size of this future.
     match route {
         Route::Call => calls::call(api, request).await,

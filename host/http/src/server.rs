@@ -1,5 +1,7 @@
 //! Accepts HTTP connections and serves them, within limits.
 
+mod places;
+
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -24,6 +26,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
+pub use self::places::Place;
+use self::places::Places;
+
 /// Time for the head of a request, including the idle time before it.
 const HEADER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Time from the head of a request to the head of its response.
@@ -32,8 +37,6 @@ pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time at shutdown in which an idle connection still takes a request, which may be on its way.
 const LAST_REQUEST_TIME: Duration = Duration::from_millis(250);
-/// Time that a surplus connection has for its request.
-const SURPLUS_TIME_MAX: Duration = Duration::from_secs(2);
 /// Connections in the kernel's queue. Thousands of streams come at once when another node stops.
 const BACKLOG: u32 = 4096;
 /// Limits the head of a request, and the bytes that wait for a slow reader.
@@ -41,16 +44,16 @@ const BUFFER_BYTES_MAX: usize = 128 << 10;
 
 /// Answers requests. `Peer` is the other end of their connection.
 pub trait Handler<Peer>: Clone + Send + Sync + 'static {
-    /// `is_surplus` is true if the connection is beyond [`ServerOptions::connections_max`]. Refuse the request then.
+    /// Until the handler begins the request in `place`, the server may close the connection for a new one.
     fn handle(
         &self,
         request: Request<Incoming>,
         peer: &Peer,
-        is_surplus: bool,
+        place: &Place,
     ) -> impl Future<Output = Response> + Send;
 }
 
-/// A router whose requests have a time limit, and their peer as an extension. It takes no surplus connections.
+/// A router whose requests have a time limit, and their peer as an extension. Its server has no surplus connections.
 #[derive(Debug, Clone)]
 pub struct TimedRouter {
     pub router: Router,
@@ -61,7 +64,11 @@ pub struct TimedRouter {
 }
 
 impl<Peer: Clone + Send + Sync + 'static> Handler<Peer> for TimedRouter {
-    async fn handle(&self, mut request: Request<Incoming>, peer: &Peer, _: bool) -> Response {
+    async fn handle(&self, mut request: Request<Incoming>, peer: &Peer, place: &Place) -> Response {
+        if !place.begin_request() {
+            // The server is closing the connection.
+            return pending().await;
+        }
         let is_slow = self.slow_paths.contains(&request.uri().path());
         request.extensions_mut().insert(peer.clone());
         tokio::select! {
@@ -101,8 +108,10 @@ pub trait Handshake: Clone + Send + Sync + 'static {
 pub struct ServerOptions {
     /// Name of the API in log lines.
     pub name: &'static str,
+    /// Connections that may be busy with a request or a stream.
     pub connections_max: usize,
-    /// Further connections that are accepted only to refuse their request. Others wait in the kernel's queue.
+    /// Further connections that are accepted, so that their requests can be refused. Beyond these, a new connection
+    /// ends the oldest silent one, or waits in the kernel's queue.
     pub surplus_max: usize,
     /// Connections from another server beyond this are closed, so that a single one cannot use up all.
     pub connections_per_address: usize,
@@ -179,6 +188,7 @@ pub(crate) struct ConnectionServer<H, R> {
     driver: Driver,
     stopping: watch::Receiver<bool>,
     log_limit: Arc<RateLimit>,
+    places: Arc<Places>,
 }
 
 impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
@@ -190,7 +200,27 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let log_limit = Arc::new(RateLimit::for_log(driver.now()));
-        Self { handler, options, handshake, driver, stopping, log_limit }
+        let places = Places::new(options.connections_max, driver.clone());
+        Self { handler, options, handshake, driver, stopping, log_limit, places }
+    }
+
+    /// Returns the place of a new connection.
+    pub(crate) fn place(&self) -> Place {
+        self.places.add()
+    }
+
+    /// Waits until the server may have another connection.
+    async fn make_room(&self, connections: &Arc<Semaphore>) -> OwnedSemaphorePermit {
+        loop {
+            if let Ok(permit) = Arc::clone(connections).try_acquire_owned() {
+                return permit;
+            }
+            let pause = self.places.end_oldest_silent();
+            tokio::select! {
+                Ok(permit) = Arc::clone(connections).acquire_owned() => return permit,
+                () = self.driver.sleep(pause) => {}
+            }
+        }
     }
 
     async fn accept(self, listener: TcpListener, connections: Arc<Semaphore>) {
@@ -198,18 +228,16 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         let mut stop = self.stopping.clone();
         let addresses = Arc::new(AddressCounts::default());
         let start = |(stream, remote): (TcpStream, SocketAddr), permit| {
-            let is_surplus = connections.available_permits() < self.options.surplus_max;
             let slot = addresses.acquire(remote.ip(), self.options.connections_per_address);
             if let Some(slot) = slot {
-                self.driver.task(self.clone().handle(stream, remote, is_surplus, (permit, slot)));
+                self.driver.task(self.clone().handle(stream, remote, self.place(), (permit, slot)));
             }
         };
         loop {
             let next = async {
                 let accepted = listener.accept().await;
                 // Only this task takes permits. At the limit, one accepted connection waits here.
-                let permit = connections.clone().acquire_owned().await;
-                (permit.expect("the semaphore is never closed"), accepted)
+                (self.make_room(&connections).await, accepted)
             };
             let (permit, accepted) = tokio::select! {
                 next = next => next,
@@ -243,19 +271,18 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         self,
         stream: TcpStream,
         remote: SocketAddr,
-        is_surplus: bool,
-        _place: (OwnedSemaphorePermit, AddressSlot),
+        place: Place,
+        _held: (OwnedSemaphorePermit, AddressSlot),
     ) {
-        let driver = self.driver.clone();
         tokio::select! {
-            () = self.shake_hands_and_serve(stream, remote, is_surplus) => {}
-            () = driver.sleep(SURPLUS_TIME_MAX), if is_surplus => {}
+            () = self.shake_hands_and_serve(stream, remote, &place) => {}
+            () = place.taken() => {}
         }
     }
 
-    async fn shake_hands_and_serve(self, stream: TcpStream, remote: SocketAddr, is_surplus: bool) {
+    async fn shake_hands_and_serve(self, stream: TcpStream, remote: SocketAddr, place: &Place) {
         match self.handshake.accept(stream, remote).await {
-            Ok((stream, peer)) => self.serve(stream, peer, is_surplus).await,
+            Ok((stream, peer)) => self.serve(stream, peer, place).await,
             // Monitoring may connect and send nothing.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => {
@@ -267,7 +294,7 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         }
     }
 
-    pub(crate) async fn serve(self, stream: Box<dyn ByteStream>, peer: H::Peer, is_surplus: bool) {
+    pub(crate) async fn serve(self, stream: Box<dyn ByteStream>, peer: H::Peer, place: &Place) {
         let (handler, peer) = (&self.handler, &peer);
         let (driver, options, stopping) = (&self.driver, &self.options, &self.stopping);
         let (reader, mut writer) = tokio::io::split(stream);
@@ -275,7 +302,7 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         let (streaming, detaching) = (&Notify::new(), &Notify::new());
         let detached = &Mutex::new(None);
         let service = service_fn(|request| {
-            handler.handle(request, peer, is_surplus).then(move |mut response| {
+            handler.handle(request, peer, place).then(move |mut response| {
                 let headers = response.headers_mut();
                 let content_type = headers.get(header::CONTENT_TYPE);
                 let is_stream = content_type.is_some_and(|kind| kind == "text/event-stream");
@@ -286,7 +313,10 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
                 {
                     streaming.notify_one();
                 }
-                if is_stream || is_surplus || *stopping.borrow() {
+                if !is_stream {
+                    place.end_request();
+                }
+                if is_stream || *stopping.borrow() {
                     headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
                 }
                 if response.extensions().get::<Detached>().is_none() {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_core::module::Modules;
+use quorate_gateway::client_socket::ClientSocket;
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::Transport;
@@ -17,7 +18,7 @@ use quorate_storage::reserve::Reserve;
 use quorate_storage::skips::Skips;
 use quorate_storage::state::StateStore;
 
-use crate::health::ReachedMembers;
+use crate::health::HealthSigns;
 use crate::settings::Settings;
 
 /// The parts of a running node. Cheap to clone.
@@ -34,7 +35,8 @@ pub(crate) struct NodeContext {
     pub(crate) modules: Arc<dyn Modules>,
     pub(crate) local_node: LocalNode,
     pub(crate) other_cluster: OtherCluster,
-    pub(crate) reached: ReachedMembers,
+    pub(crate) health_signs: Arc<HealthSigns>,
+    pub(crate) client_socket: Arc<dyn ClientSocket>,
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) apply_status: Arc<ApplyStatus>,
     pub(crate) metrics: Arc<Metrics>,

@@ -4,13 +4,14 @@
 //! verdict comes only from recent contact.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use quorate_raft::NotLeader;
 use quorate_raft::network::peer_client::ask_read_index;
 use quorate_raft::types::NodeId;
+use tokio::sync::watch;
 
 use crate::admin::api::Health;
 use crate::context::NodeContext;
@@ -23,18 +24,20 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);
 const CATCH_UP_STEP: Duration = Duration::from_millis(10);
 
-/// The members that answered when this node last asked all of them. Clones share the set.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct ReachedMembers(Arc<Mutex<BTreeSet<NodeId>>>);
+/// Time without a majority after which requests no longer wait for one. An election, or the restart of a
+/// node, takes less. Longer election timeouts extend it.
+const MAJORITY_WAIT_MIN: Duration = Duration::from_secs(5);
+const NO_MAJORITY: &str = "no majority";
 
-impl ReachedMembers {
-    pub(crate) fn set(&self, members: BTreeSet<NodeId>) {
-        *self.lock() = members;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<NodeId>> {
-        self.0.lock()
-    }
+/// Findings of background tasks about the health of this node.
+#[derive(Debug, Default)]
+pub(crate) struct HealthSigns {
+    /// The members that answered when this node last asked all of them.
+    pub(crate) reached: Mutex<BTreeSet<NodeId>>,
+    /// The cluster has as many sessions as its limit allows.
+    pub(crate) has_sessions_max: AtomicBool,
+    /// The problem of the verdict, if the node has lacked a majority for a while.
+    pub(crate) lost_majority: watch::Sender<Option<String>>,
 }
 
 /// A leader is healthy if a majority has acknowledged it within the longest election timeout. Another node
@@ -47,7 +50,7 @@ pub(crate) fn verdict(node: &NodeContext) -> Health {
     let mut answering = if consensus.leadership().is_leader {
         consensus.answering(age_max)
     } else {
-        node.reached.lock().clone()
+        node.health_signs.reached.lock().clone()
     };
     answering.extend(leader.into_iter().chain([node.id()]));
     let voters = consensus.status().voters;
@@ -59,7 +62,7 @@ pub(crate) fn verdict(node: &NodeContext) -> Health {
     } else if voters.is_empty() {
         Some("the node is not part of a cluster yet".to_owned())
     } else if !voters.is_quorum(|voter| answering.contains(voter)) {
-        Some(format!("no majority: {count}"))
+        Some(format!("{NO_MAJORITY}: {count}"))
     } else if leader.is_none() {
         Some(format!("no contact with a leader, although {count}"))
     } else if node.apply_status.consistency_checks().forbids_serving() {
@@ -68,7 +71,20 @@ pub(crate) fn verdict(node: &NodeContext) -> Health {
         None
     };
     let leader = leader.filter(|_| problem.is_none());
+    let problem = problem.or_else(|| refusal_of_clients(node).map(str::to_owned));
     Health { leader, problem, voters: all.len(), voters_answering }
+}
+
+/// Returns the limit at which this node refuses new clients. It still leads or follows then.
+fn refusal_of_clients(node: &NodeContext) -> Option<&'static str> {
+    if node.client_socket.is_full() {
+        return Some(
+            "new clients are refused: the client port has `gateway.connections-max` connections",
+        );
+    }
+    let has_sessions_max = node.health_signs.has_sessions_max.load(Ordering::Relaxed);
+    (has_sessions_max && node.consensus.leadership().is_leader)
+        .then_some("new clients are refused: the cluster has `sessions-max` sessions")
 }
 
 /// Waits until this node has applied every command that was acknowledged before the call, as a query does.
@@ -97,13 +113,21 @@ pub(crate) async fn catch_up(node: &NodeContext) -> Result<(), NotLeader> {
     caught_up.ok_or_else(|| consensus.not_leader())
 }
 
-/// Shows the verdict in the metrics and in the log. Never waits for the disk.
+/// Shows the verdict in the metrics and in the log, and passes it to the HTTP API. Never waits for the disk.
 pub(crate) async fn report(node: NodeContext) {
     let (mut last, mut since, mut warned_at) = (None, node.driver.now(), None);
+    let majority_wait = MAJORITY_WAIT_MIN.max(2 * node.settings.timing.election_max);
+    let mut majority_seen_at = since;
     loop {
         let (health, now) = (verdict(&node), node.driver.now());
         update_metrics(&node, &health);
         let Health { leader, problem, voters, voters_answering } = health;
+        let no_majority = problem.clone().filter(|problem| problem.starts_with(NO_MAJORITY));
+        if no_majority.is_none() {
+            majority_seen_at = now;
+        }
+        let is_lost = now.saturating_duration_since(majority_seen_at) >= majority_wait;
+        node.health_signs.lost_majority.send_replace(no_majority.filter(|_| is_lost));
         let count = format!("{voters_answering} of {voters} voters answer");
         let lacks_voter = leader == Some(node.id()) && voters_answering < voters;
         let warning = problem.or_else(|| lacks_voter.then(|| format!("only {count}")));
@@ -136,5 +160,6 @@ fn update_metrics(node: &NodeContext, health: &Health) {
     metrics.voters.set(health.voters as i64);
     metrics.voters_answering.set(health.voters_answering as i64);
     metrics.other_cluster.set(node.other_cluster.recent(node.driver.now()).is_some().into());
+    metrics.refuses_clients.set(refusal_of_clients(node).is_some().into());
     metrics.disk_low.set(node.reserve.is_low().into());
 }

@@ -155,6 +155,7 @@ impl Node {
                 live_queries: group.live_queries().clone(),
                 state: group.state().clone(),
                 apply_status: Arc::clone(group.apply_status()),
+                lost_majority: group.lost_majority(),
                 key: cluster_key,
                 local_connections: Some(local_connections),
                 transport: None,

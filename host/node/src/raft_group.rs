@@ -218,6 +218,11 @@ impl RaftGroup {
         health::verdict(&self.node)
     }
 
+    /// Returns the problem of the verdict while this node has lacked a majority for longer than an election takes.
+    pub fn lost_majority(&self) -> tokio::sync::watch::Receiver<Option<String>> {
+        self.node.health_signs.lost_majority.subscribe()
+    }
+
     /// Waits until this node has applied every command that was acknowledged before the call.
     ///
     /// # Errors

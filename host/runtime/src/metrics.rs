@@ -200,6 +200,8 @@ metrics! {
         "Voters that answer this node, including itself";
     other_cluster: Gauge = Gauge::default(), "server_other_cluster",
         "1 while another cluster uses addresses of this one, else 0";
+    refuses_clients: Gauge = Gauge::default(), "server_refuses_clients",
+        "1 while this node refuses new clients at a limit, else 0";
     is_learner: Gauge = Gauge::default(), "server_is_learner",
         "1 if this node is a learner, else 0";
     leader_changes_seen: Counter = Counter::default(), "server_leader_changes_seen",

@@ -98,3 +98,34 @@ async fn drained_leader_that_is_cut_off_keeps_running() {
     cluster.network.heal();
     wait_until_healthy(&cluster).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn election_does_not_count_as_a_lost_majority() {
+    let mut cluster = Cluster::start().await;
+    wait_until_healthy(&cluster).await;
+    cluster.kill_node(cluster.leader().await).await;
+    for _ in 0..200 {
+        assert!(cluster.hosts.values().all(|host| host.group.lost_majority().borrow().is_none()));
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_that_refuses_new_sessions_is_unhealthy_and_still_leads() {
+    let cluster = Cluster::start().await;
+    let leader = cluster.leader().await;
+    let host = &cluster.hosts[&leader];
+    let (mut client, _) = cluster.create_session().await;
+    let set_limit = async |sessions| {
+        let set = [("sessions-max".to_owned(), sessions)].into();
+        host.group.set_limits(quorate_node::admin::LimitChanges { set }).await.unwrap();
+    };
+    set_limit(1).await;
+    wait_until("the metric shows it", || host.metrics.refuses_clients.get() == 1).await;
+    let health = host.group.health();
+    assert!(health.problem.unwrap().contains("sessions-max"));
+    assert_eq!(health.leader, Some(leader));
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    set_limit(2).await;
+    wait_until_healthy(&cluster).await;
+}

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use quorate_client::{NodeConnection, TransportError};
 use quorate_core::stored_modules::hash_of;
 use quorate_gateway::genesis::Genesis;
 use quorate_gateway::live_queries::{End, Share, Subscription};
@@ -15,7 +17,7 @@ use quorate_raft::rpc::Kind;
 use quorate_tests::events::Event;
 use quorate_tests::till::till;
 use serde_json::{Map, Value, json};
-use tokio::io::DuplexStream;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -44,6 +46,19 @@ async fn call(cluster: &Cluster, letter: &str) -> u64 {
 
 async fn follower(cluster: &Cluster) -> &Host {
     &cluster.hosts[&cluster.follower(cluster.leader().await)]
+}
+
+/// Refuses all connections to the client ports of the nodes.
+struct NoNetwork;
+
+impl quorate_client::Transport for NoNetwork {
+    fn connect(
+        &self,
+        endpoint: String,
+    ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
+        let source = Arc::new(std::io::Error::other("no network"));
+        Box::pin(async move { Err(TransportError { endpoint, source }) })
+    }
 }
 
 struct Api {
@@ -79,9 +94,10 @@ impl Api {
             live_queries: group.live_queries().clone(),
             state: group.state().clone(),
             apply_status: Arc::clone(group.apply_status()),
+            lost_majority: group.lost_majority(),
             key: None,
             local_connections: None,
-            transport: None,
+            transport: Some(Arc::new(NoNetwork)),
         };
         Self {
             api: SimulatedApi::new(options, cluster, Duration::from_secs(2)),
@@ -349,4 +365,28 @@ async fn stream_ends_when_its_client_is_removed_or_the_node_stops() {
     assert_eq!(ending(&client.next().await.unwrap()), ("end", Some(401)));
     api.stop.send_replace(true);
     assert_eq!(user.next().await.unwrap().data["type"], "urn:quorate:stopping");
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_without_a_majority_says_so_at_once() {
+    let cluster = start(true).await;
+    let node = cluster.follower(cluster.leader().await);
+    let host = &cluster.hosts[&node];
+    let (api, lost) = (Api::of(host), host.group.lost_majority());
+    wait_until("the node has the module", || host.group.health().leader.is_some()).await;
+    cluster.network.isolate(node);
+    wait_until("the majority is lost", || lost.borrow().is_some()).await;
+    for path in ["/v1/call/c", "/v1/query/c", "/v1/live/c", "/v1/stream"] {
+        let (mut client, server) = tokio::io::duplex(16 << 10);
+        tokio::spawn(api.api.clone().serve(Box::new(server)));
+        let (began, mut response) = (Instant::now(), String::new());
+        let request = format!("POST {path} HTTP/1.0\r\nhost: localhost\r\n\r\n");
+        client.write_all(request.as_bytes()).await.unwrap();
+        client.read_to_string(&mut response).await.unwrap();
+        let end = r#""detail":"no majority: 1 of 3 voters answer","applied":"no"}"#;
+        assert!(response.contains(" 503 ") && response.ends_with(end), "{path}: {response}");
+        assert!(began.elapsed() < Duration::from_secs(1), "{path}");
+    }
+    cluster.network.heal();
+    wait_until("the majority is back", || lost.borrow().is_none()).await;
 }

@@ -63,6 +63,7 @@ impl NodeApi {
             live_queries: group.live_queries().clone(),
             state: group.state().clone(),
             apply_status: Arc::clone(group.apply_status()),
+            lost_majority: group.lost_majority(),
             key: None,
             local_connections: None,
             transport: Some(Arc::new(ClientTransport {

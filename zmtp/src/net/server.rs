@@ -151,6 +151,11 @@ impl ZmtpServer {
         &self.state.counters
     }
 
+    /// Returns true while new connections are refused, because the server has [`Config::connections`].
+    pub fn is_full(&self) -> bool {
+        self.state.slots.available_permits() == 0
+    }
+
     /// Stops accepting connections, and closes all connections as [`close`](Self::close) does.
     /// Returns once all sockets are closed. Some events may still wait to be received then.
     ///

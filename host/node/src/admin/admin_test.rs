@@ -244,7 +244,7 @@ async fn hash_waits_for_an_index_to_be_applied() {
 }
 
 #[tokio::test]
-async fn idle_connections_beyond_the_limit_wait_for_an_earlier_one() {
+async fn new_connection_at_the_limit_ends_the_oldest_idle_one() {
     let server = starting_node().await;
     let mut idle = Vec::new();
     for _ in 0..CONNECTIONS_MAX {
@@ -255,11 +255,14 @@ async fn idle_connections_beyond_the_limit_wait_for_an_earlier_one() {
         stream.read_exact(&mut first).await.unwrap();
         idle.push(stream);
     }
-    let waiting = get(&server, "/livez");
-    tokio::pin!(waiting);
-    assert!(futures::poll!(waiting.as_mut()).is_pending());
-    drop(idle.pop());
-    assert_eq!(waiting.await.1, "ok\n");
+    assert_eq!(get(&server, "/livez").await.1, "ok\n");
+    idle[0].read_to_end(&mut Vec::new()).await.unwrap();
+    let request = "GET /livez HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n";
+    let mut newest = idle.pop().unwrap();
+    newest.write_all(request.as_bytes()).await.unwrap();
+    let mut responses = String::new();
+    newest.read_to_string(&mut responses).await.unwrap();
+    assert_eq!(responses.matches("200 OK").count(), 2, "{responses}");
 }
 
 #[tokio::test]

@@ -73,7 +73,7 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     let (log, apply_status) = (group.log(), group.apply_status());
     let last = *apply_status.applied().borrow();
     let Some(applied) = group.state().applied().filter(|_| from <= last) else {
-        let leads = group.gateway().is_serving() && group.health().problem.is_none();
+        let leads = group.gateway().is_serving() && group.health().leader.is_some();
         return Ok(if leads && from == last + 1 { LogPart::End } else { LogPart::NotApplied });
     };
     // After the install of a snapshot, and until the purge, the log may have entries that never committed.

@@ -12,7 +12,7 @@ use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{Metrics, Slug, TrapCode};
 use tokio::sync::{Notify, Semaphore};
 
-use super::api::ErrorCode;
+use super::api::{ErrorCode, Health};
 use super::backup::BackupReports;
 use super::error::HttpError;
 use super::snapshots::ExportedSnapshots;
@@ -138,7 +138,8 @@ impl AdminState {
     pub(super) async fn current_group(&self, stale: bool) -> Result<&RaftGroup, HttpError> {
         let group = self.group()?;
         if !stale && let Err(not_leader) = group.catch_up().await {
-            let refused = match group.health().problem {
+            let Health { leader, problem, .. } = group.health();
+            let refused = match problem.filter(|_| leader.is_none()) {
                 None if not_leader.leader.is_some() => not_leader.into(),
                 problem => {
                     let problem = problem.as_deref().unwrap_or("no majority confirms the leader");

@@ -133,7 +133,9 @@ impl AdminState {
             return vec![Check::new("leader", Health::starting().problem.as_deref())];
         };
         let status = self.status();
-        let no_leader = status.health.as_ref().and_then(|health| health.problem.as_deref());
+        let problem = status.health.as_ref().and_then(|health| health.problem.as_deref());
+        let (no_leader, refusal) =
+            if status.leader.is_none() { (problem, None) } else { (None, problem) };
         let no_leader = no_leader.or_else(|| {
             group
                 .leads_without_serving()
@@ -160,6 +162,7 @@ impl AdminState {
                 "linearizable_read",
                 cannot_read.then_some("no majority confirms the leader"),
             ),
+            Check::new("new_clients", refusal),
             Check::new("module_loaded", no_module.as_deref()),
             Check::new("disk_space", group.reserve().problem()),
             Check::new("apply_lag", too_far_behind.as_deref()),

@@ -18,7 +18,6 @@ use super::log_replay::replay;
 use super::{join, stale_data_check};
 use crate::context::NodeContext;
 use crate::data_dir;
-use crate::health::ReachedMembers;
 use crate::modules::{Loader, ModuleObserver};
 use crate::settings::{Environment, Settings};
 
@@ -133,7 +132,8 @@ pub(crate) async fn start_consensus(
         modules: Arc::clone(modules),
         local_node,
         other_cluster: OtherCluster::default(),
-        reached: ReachedMembers::default(),
+        health_signs: Arc::default(),
+        client_socket: Arc::clone(&environment.client_socket),
         transport: Arc::clone(transport),
         apply_status: Arc::clone(apply_status),
         metrics: Arc::clone(metrics),

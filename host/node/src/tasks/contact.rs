@@ -49,7 +49,7 @@ impl Contact {
         // This process may have several addresses.
         answers.retain(|_, answer| answer.name != own || answer.client != settings.member.client);
         let reached = answers.values().filter(|answer| answer.cluster == cluster);
-        self.node.reached.set(reached.map(|answer| answer.name.node).collect());
+        *self.node.health_signs.reached.lock() = reached.map(|answer| answer.name.node).collect();
         self.announce(&answers).await;
         for (member, Member { raft: address, .. }) in self.node.consensus.members() {
             if answers.get(&address).is_some_and(|it| ![[0; 16], cluster].contains(&it.cluster)) {

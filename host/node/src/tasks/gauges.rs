@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorate_core::query;
 use quorate_raft::RaftRole;
@@ -48,6 +49,9 @@ impl Gauges {
         let view = node.state.view();
         if let Ok(meta) = query::meta(&*view) {
             metrics.sessions_active.set(gauge(Some(meta.sessions)));
+            let is_at_limit =
+                query::limits(&*view).is_ok_and(|it| meta.sessions >= it.sessions_max);
+            node.health_signs.has_sessions_max.store(is_at_limit, Ordering::Relaxed);
         }
         if let Ok(Some(active)) = query::active_module(&*view) {
             metrics.set_module(&ModuleInfo {
