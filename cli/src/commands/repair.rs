@@ -1,5 +1,6 @@
 //! `quorate repair` and its subcommands.
 
+mod compact;
 pub(crate) mod quorum;
 pub(crate) mod skip;
 
@@ -19,11 +20,15 @@ pub(crate) enum RepairCommand {
     /// Begin a new cluster with this node, if most nodes are lost for good; asks first
     #[command(after_help = quorum::HELP)]
     Quorum(ConfigSourceArgs),
+    /// Give the space of deleted data back to the disk
+    #[command(after_help = compact::HELP)]
+    Compact(compact::RepairCompactArgs),
 }
 
 pub(crate) fn run(command: &RepairCommand, options: &GlobalArgs) -> Result {
     match command {
         RepairCommand::Skip(args) => online(skip::run(args, options), options),
         RepairCommand::Quorum(args) => online(quorum::run(args, options), options),
+        RepairCommand::Compact(args) => compact::run(args, options),
     }
 }

@@ -91,6 +91,8 @@ pub(super) struct Batcher {
     entries_in_flight: usize,
     /// Operations in those entries.
     operations_in_flight: usize,
+    /// Only one operation may be in flight, so that the next one waits for the disk space that this one needs.
+    pub(super) is_serial: bool,
 }
 
 impl Batcher {
@@ -130,6 +132,7 @@ impl Batcher {
     pub(super) fn is_ready(&self) -> bool {
         match self.entries_in_flight {
             0 => self.is_waiting(1),
+            _ if self.is_serial => false,
             1 => self.is_waiting(self.operations_in_flight.min(WORTH_OPERATIONS)),
             2..ENTRIES_IN_FLIGHT_MAX => self.is_waiting(WORTH_OPERATIONS),
             _ => false,
@@ -166,7 +169,7 @@ impl Batcher {
     }
 
     fn fill_batch(&mut self) -> Batch {
-        let mut batch = Batch::default();
+        let mut batch = Batch { is_single: self.is_serial, ..Batch::default() };
         if batch.take(&mut self.internal, ENTRY_BYTES_MAX) == Taken::Full {
             return batch;
         }
@@ -198,6 +201,8 @@ impl Batcher {
 pub(super) struct Batch {
     pub(super) operations: Vec<Operation>,
     pub(super) requesters: Vec<Requester>,
+    /// Has room for only one operation.
+    is_single: bool,
     bytes: usize,
 }
 
@@ -220,7 +225,7 @@ impl Batch {
             let bytes = next.operation.bytes_bound();
             // Check the turn before the room. Otherwise a queue whose next operation does not fit
             // stays in front, and is first in the next entry too.
-            if taken_bytes > 0 && taken_bytes + bytes > turn_bytes {
+            if taken_bytes > 0 && (self.is_single || taken_bytes + bytes > turn_bytes) {
                 return Taken::Turn;
             }
             if !self.has_room(&next.operation, bytes) {
@@ -241,7 +246,8 @@ impl Batch {
         let Some(first) = self.operations.first() else {
             return true;
         };
-        !first.must_be_alone()
+        !self.is_single
+            && !first.must_be_alone()
             && !next.must_be_alone()
             && self.operations.len() < ENTRY_OPERATIONS_MAX
             && self.bytes + bytes <= ENTRY_BYTES_MAX
@@ -320,6 +326,18 @@ mod tests {
         let batch = batcher.next_entry(false).unwrap();
         let first_short = batch.operations.iter().position(|it| it.bytes_bound() < 10_000);
         assert_eq!(first_short, Some(6));
+    }
+
+    #[test]
+    fn serial_operations_wait_for_each_other_and_take_turns() {
+        let mut batcher = batcher([(1, command(1)), (1, command(1)), (2, command(900))]);
+        batcher.is_serial = true;
+        for is_long in [false, true, false] {
+            let operations = batcher.next_entry(false).unwrap().operations;
+            assert_eq!((operations.len(), operations[0].bytes_bound() >= 900), (1, is_long));
+            assert!(!batcher.is_ready());
+            batcher.completed(1);
+        }
     }
 
     #[test]

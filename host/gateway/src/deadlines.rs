@@ -26,6 +26,7 @@ impl Gateway {
         self.announce_topology();
         self.lacks_space =
             self.deps.reserve.is_low() || self.deps.consensus.lacks_quorum_with_room();
+        self.batcher.is_serial = self.deps.reserve.is_tight();
         if let Some(mut leader) = self.leader() {
             leader.tick(now, late);
         }

@@ -101,8 +101,8 @@ impl LeaderClient {
     }
 
     /// Sends a request until the leader gives an outcome that will not change soon, until the majority is
-    /// lost, or until `expired` completes. Encodes it again for each attempt, because the active module may have changed.
-    /// `make_message` gets a correlation number, the hash of this module and the payload.
+    /// lost, or until `expired` completes. Encodes it again for each attempt, because the active module may
+    /// have changed. `make_message` gets a correlation number, the hash of this module and the payload.
     ///
     /// This node has applied the entry of the answer, so it has the module that can decode it.
     pub(crate) async fn request(

@@ -289,6 +289,11 @@ async fn apply_loop(
                 continue;
             }
         };
+        tokio::select! {
+            biased;
+            () = applier.state.wait_for_disk_budget() => {}
+            () = wait_for_stop(&mut stopping) => return,
+        }
         applier.driver.before_apply().await;
         match applier.apply(&queued.entry) {
             Ok(applied) => {

@@ -18,6 +18,8 @@ pub mod segment;
 pub mod skips;
 pub mod state;
 
+pub use redb_file::compact;
+
 /// Identity of a data directory. Both redb files contain it, and each start compares them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {

@@ -24,6 +24,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use super::disk::Disk;
 use super::{BoxFuture, Identity, LogDurability, LogPosition};
 
+mod end_marker;
 mod entry;
 mod error;
 mod file;
@@ -181,6 +182,7 @@ impl LogStore {
         observer: Option<Arc<dyn CommitObserver>>,
     ) -> Result<Self, Error> {
         let (database, recovered) = file::open(disk, expected, config.cache_bytes)?;
+        let end_marker = end_marker::EndMarker::open(disk, &recovered)?;
         let shared = Arc::new(LogShared {
             in_memory: Mutex::new(InMemoryLog::new(recovered)),
             database: Mutex::new(Some(Arc::new(database))),
@@ -190,7 +192,7 @@ impl LogStore {
             stats: LogStats::default(),
             config,
         });
-        let writer = writer::start(driver, shared.clone(), observer)
+        let writer = writer::start(driver, shared.clone(), end_marker, observer)
             .map_err(|source| Error::Thread { source })?;
         let handle = LogHandle { shared, driver: driver.clone(), writer: Mutex::new(Some(writer)) };
         Ok(Self { handle: Arc::new(handle) })

@@ -9,20 +9,55 @@ use std::io;
 use std::ops::{Bound, Deref, DerefMut};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use redb::{BackendError, DatabaseError, StorageBackend};
+use redb::{BackendError, CompactionMode, DatabaseError, StorageBackend};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::disk::Disk;
+
+/// redb calls the repair callback with this progress only before it drops the last commit.
+const PROGRESS_AT_DROPPED_COMMIT: f64 = 0.3;
 
 /// Opens a database, or creates it if `backend` is empty. `check_integrity` reads the whole file.
 pub(super) fn open(
+    name: &str,
     backend: Box<dyn StorageBackend>,
     cache_bytes: usize,
     check_integrity: bool,
 ) -> Result<Guarded<redb::Database>, DatabaseError> {
+    let name = name.to_owned();
     let database = redb::Builder::new()
+        .set_repair_callback(move |repair| {
+            if repair.progress() == PROGRESS_AT_DROPPED_COMMIT {
+                tracing::warn!(
+                    "the last commit of {name} is incomplete or damaged, and is dropped"
+                );
+            }
+        })
         .set_cache_size(cache_bytes)
         .set_check_integrity_on_open(check_integrity)
         .create_with_backend(BoxedBackend(backend))?;
     Ok(Guarded(Some(database)))
+}
+
+/// Gives the unused pages of a database back to the file system. An interruption loses nothing. Blocks.
+///
+/// # Errors
+/// If the file is missing or damaged, or the disk fails.
+pub fn compact(disk: &dyn Disk, name: &str) -> io::Result<()> {
+    const CACHE_BYTES: usize = 32 << 20;
+    // `open_database` would create the file.
+    disk.open(name)?;
+    let backend = disk.open_database(name)?;
+    let compacted = catch_panic(|| -> Result<(), redb::Error> {
+        // The check comes first, because a damaged page that is moved gets a correct checksum.
+        let mut database = open(name, backend, CACHE_BYTES, true)?;
+        // Packing pages needs some space, which moving them has freed.
+        database.compact(CompactionMode::Balanced)?;
+        database.compact(CompactionMode::Maximum)?;
+        Ok(())
+    });
+    let compacted = compacted.and_then(|result| result.map_err(|error| error.to_string()));
+    compacted.map_err(|reason| io::Error::other(format!("{name}: {reason}")))
 }
 
 /// Checksum of a value under its key. A value that moved to another key does not match.

@@ -3,14 +3,19 @@
 //! A full disk fails a transaction, and then the node stops. If little space is left, the node
 //! removes the reserve file. So it can still write what it has accepted, and commands that delete
 //! data.
+//!
+//! A flush copies a page for each changed key, so a small command can need much space. The state store therefore
+//! gets a budget from the free space, and takes no further entry until it has flushed.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use super::disk::Disk;
 
 pub const FILE: &str = "reserve";
+/// With this many times the size of the reserve free, the commands of one entry are trusted to fit.
+const AMPLE_RESERVES: u64 = 16;
 
 /// The reserve file of a data directory, and the state of the disk. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -24,6 +29,7 @@ struct ReserveInner {
     bytes: u64,
     /// A [`Level`] as a number.
     level: AtomicU8,
+    is_tight: AtomicBool,
 }
 
 /// The amount of free disk space.
@@ -40,18 +46,21 @@ pub enum Level {
 /// Disk space that the node will need, and that it can use again.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Needs {
-    /// Bytes that were accepted and are not written yet. In whole pages they may take twice the
-    /// space.
+    /// Most bytes that the flushes of the accepted entries write.
     pub unwritten: u64,
-    /// Bytes of a file that can be overwritten without more disk space.
+    /// Bytes of `state.redb` that later flushes can overwrite. The log cannot use them, and a flush cannot count on
+    /// them: redb frees a page only after all its readers have ended.
     pub reusable: u64,
+    /// Most bytes of `state.redb` that a single flush can copy.
+    pub copyable: u64,
 }
 
 impl Reserve {
     /// Creates a reserve of `bytes`. With 0 there is no reserve, and the level is always
     /// [`Level::Enough`].
     pub fn new(disk: Arc<dyn Disk>, bytes: u64) -> Self {
-        Self { inner: Arc::new(ReserveInner { disk, bytes, level: AtomicU8::new(0) }) }
+        let (level, is_tight) = Default::default();
+        Self { inner: Arc::new(ReserveInner { disk, bytes, level, is_tight }) }
     }
 
     /// Returns the level that the last [`Reserve::look`] found.
@@ -73,6 +82,18 @@ impl Reserve {
         self.level() == Level::Full
     }
 
+    /// Returns true if the flush of an entry with many commands might not fit on the disk. Nobody knows before
+    /// how many keys a command changes, so commands must then run one at a time.
+    pub fn is_tight(&self) -> bool {
+        self.inner.is_tight.load(Ordering::Relaxed)
+    }
+
+    /// Returns the most bytes that the log should keep. With little space, it must reuse its own pages, and leave
+    /// the rest to commands that delete data.
+    pub fn log_bytes_max(&self) -> u64 {
+        if self.is_low() { self.inner.bytes / 2 } else { u64::MAX }
+    }
+
     /// Returns a message for operators if the disk lacks space.
     pub fn problem(&self) -> Option<&'static str> {
         match self.level() {
@@ -84,30 +105,31 @@ impl Reserve {
 
     /// Checks the free disk space. Removes the reserve file if less than its size is free, and
     /// creates it again when three times its size is free. The space for bytes that will be
-    /// written does not count as free. Blocks.
+    /// written does not count as free. Returns the budget for unflushed changes, in bytes on the disk. Blocks.
     ///
     /// # Errors
     /// If the free space is unknown, or the file cannot be removed. A file that cannot be created
     /// is no error: there is too little space then.
-    pub fn look(&self, needs: Needs) -> io::Result<()> {
+    pub fn look(&self, needs: Needs) -> io::Result<u64> {
         let ReserveInner { disk, bytes, .. } = &*self.inner;
         if *bytes == 0 {
-            return Ok(());
+            return Ok(u64::MAX);
         }
         let free = disk.free_bytes()?;
         let is_held = disk.exists(FILE)?;
-        let unwritten_space = needs.unwritten.saturating_mul(2);
-        let left = free.saturating_add(needs.reusable).saturating_sub(unwritten_space);
-        let enough_space = bytes.saturating_mul(3).saturating_add(unwritten_space);
+        let left = free.saturating_sub(needs.unwritten);
+        let enough_space = bytes.saturating_mul(3);
+        // After data was deleted, the state has room in its file, and only the log needs free space.
+        let has_room_in_file = needs.reusable >= enough_space && left >= bytes + bytes / 2;
         if left < *bytes {
             if is_held {
                 disk.remove(FILE)?;
             }
             // The next check counts the space that the reserve file took.
             self.set(if left < bytes / 4 && !is_held { Level::Full } else { Level::Low }, free);
-        } else if is_held || needs.reusable >= enough_space {
+        } else if is_held || (has_room_in_file && left < enough_space) {
             self.set(Level::Enough, free);
-        } else if free >= enough_space {
+        } else if left >= enough_space {
             match disk.allocate(FILE, *bytes) {
                 Ok(()) => self.set(Level::Enough, free),
                 Err(error) => {
@@ -121,7 +143,15 @@ impl Reserve {
         } else {
             self.set(self.level().min(Level::Low), free);
         }
-        Ok(())
+        let is_tight = free < needs.copyable.min(bytes.saturating_mul(AMPLE_RESERVES));
+        if !self.inner.is_tight.swap(is_tight, Ordering::Relaxed) && is_tight {
+            tracing::warn!(
+                free,
+                "the disk has less free space than data, so commands run one at a time"
+            );
+        }
+        // Half, because another flush may begin before the next check.
+        Ok((free.saturating_sub(*bytes) / 2).max(bytes / 16))
     }
 
     fn set(&self, level: Level, free: u64) {
@@ -141,7 +171,7 @@ mod tests {
     use super::*;
     use crate::memory_disk::MemoryDisk;
 
-    const NOTHING: Needs = Needs { unwritten: 0, reusable: 0 };
+    const NOTHING: Needs = Needs { unwritten: 0, reusable: 0, copyable: 0 };
 
     fn fill(disk: &MemoryDisk, name: &str, bytes: usize) {
         let mut file = disk.create(name).unwrap();
@@ -180,9 +210,9 @@ mod tests {
         let disk = MemoryDisk::new();
         let reserve = reserve(&disk, 1000);
         reserve.look(NOTHING).unwrap();
-        reserve.look(Needs { unwritten: 400, ..NOTHING }).unwrap();
+        reserve.look(Needs { unwritten: 800, ..NOTHING }).unwrap();
         assert!(!reserve.is_low());
-        reserve.look(Needs { unwritten: 401, ..NOTHING }).unwrap();
+        reserve.look(Needs { unwritten: 801, ..NOTHING }).unwrap();
         assert!(reserve.is_low() && !disk.exists(FILE).unwrap());
     }
 
@@ -194,35 +224,39 @@ mod tests {
         let reserve = reserve(&disk, 300);
         reserve.look(NOTHING).unwrap();
         for _ in 0..2 {
-            reserve.look(Needs { unwritten: 60, ..NOTHING }).unwrap();
+            reserve.look(Needs { unwritten: 120, ..NOTHING }).unwrap();
             assert!(reserve.is_low() && !disk.exists(FILE).unwrap());
         }
         reserve.look(NOTHING).unwrap();
         assert!(!reserve.is_low() && disk.exists(FILE).unwrap());
     }
 
-    #[test]
-    fn reusable_space_that_accepted_data_needs_does_not_count() {
-        let disk = MemoryDisk::new();
-        let reserve = reserve(&disk, 300);
-        reserve.look(NOTHING).unwrap();
-        for _ in 0..2 {
-            reserve.look(Needs { reusable: 300, unwritten: 210 }).unwrap();
-            assert!(reserve.is_low());
-        }
-    }
-
     /// A file does not shrink when data is deleted. New data overwrites the deleted data.
     #[test]
-    fn reusable_space_in_a_file_counts() {
+    fn reusable_space_counts_only_if_the_log_has_free_space() {
         let disk = MemoryDisk::new();
         let reserve = reserve(&disk, 50);
+        let deleted = Needs { reusable: 1000, ..NOTHING };
+        reserve.look(deleted).unwrap();
+        assert!(reserve.is_low());
+        disk.limit_bytes(Some(200));
         reserve.look(NOTHING).unwrap();
         assert!(reserve.is_low());
-        reserve.look(Needs { reusable: 300, ..NOTHING }).unwrap();
+        reserve.look(deleted).unwrap();
         assert!(!reserve.is_low());
-        reserve.look(Needs { reusable: 300, unwritten: 130 }).unwrap();
+        reserve.look(Needs { unwritten: 101, ..deleted }).unwrap();
         assert!(reserve.is_low());
+    }
+
+    #[test]
+    fn disk_is_tight_if_a_copy_of_the_data_would_not_fit() {
+        let is_tight = |disk_bytes, copyable| {
+            let reserve = reserve(&MemoryDisk::new(), disk_bytes);
+            reserve.look(Needs { copyable, ..NOTHING }).unwrap();
+            reserve.is_tight()
+        };
+        assert!(is_tight(1000, 1001));
+        assert!(!is_tight(1000, 1000) && !is_tight(1600, 1_000_000));
     }
 
     #[test]

@@ -18,6 +18,7 @@ use quorate_runtime::drive::{Driver, TaskHandle};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::disk::Disk;
+use super::reserve::Needs;
 use super::{Identity, LogDurability, LogPosition};
 
 mod check_flush;
@@ -35,6 +36,7 @@ mod stream;
 mod tombstone_ranges;
 mod view;
 
+pub use database::FILE;
 pub use file_header::{FORMAT, Membership, StateProgress};
 use open::OpenCheck;
 pub use open::OpenError;
@@ -46,7 +48,7 @@ pub use stream::CHUNK_BYTES_MAX;
 pub use view::{AppliedView, FlushedView};
 
 use check_flush::CheckFlush;
-use database::{FILE, StateFileView};
+use database::StateFileView;
 use file_header::StateFileHeader;
 use flush::StateFileRequest;
 use memtable::Memtable;
@@ -59,6 +61,9 @@ const FLUSH_STACK_BYTES: usize = 2 << 20;
 const REQUESTS_MAX: usize = 64;
 /// [`StateStore::close`] waits this long for readers of the file.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// redb copies the leaf of a changed key, and the branch above it. Many keys share the higher branches.
+const COPIED_BYTES_PER_KEY: u64 = 2 * 4096;
 
 /// A handle of the state. Cheap to clone. When the last handle is dropped, the flush thread ends,
 /// and unflushed changes are lost; the log still has them.
@@ -100,6 +105,8 @@ struct StateStoreInner {
     has_unflushed_changes: bool,
     memtable_bytes: usize,
     immutable_memtable_bytes: usize,
+    /// Disk space that the flushes of both memtables may take.
+    disk_budget: u64,
     check_flush: Option<CheckFlush>,
 }
 
@@ -130,6 +137,7 @@ impl StateStore {
             has_unflushed_changes,
             memtable_bytes: 0,
             immutable_memtable_bytes: 0,
+            disk_budget: u64::MAX,
             check_flush: None,
         };
         let shared = Arc::new(StateStoreShared {
@@ -197,7 +205,7 @@ impl StateStore {
         let was_full = inner.memtable_bytes >= self.shared.options.flush_bytes;
         inner.memtable_bytes = inner.memtable_bytes.saturating_add_signed(gained);
         let is_full = inner.memtable_bytes >= self.shared.options.flush_bytes;
-        if !inner.has_unflushed_changes || (is_full && !was_full) {
+        if !inner.has_unflushed_changes || (is_full && !was_full) || inner.must_flush_for_disk() {
             self.shared.wake.notify_one();
         }
         inner.has_unflushed_changes = true;
@@ -236,18 +244,33 @@ impl StateStore {
         inner.memtable_bytes + inner.immutable_memtable_bytes
     }
 
-    /// Returns how much the next flushes can write without more disk space. A low estimate, in bytes.
+    /// Estimates the disk space that the store needs, and that it can use again. Blocks.
     ///
     /// # Errors
     /// If the file cannot be opened.
-    pub fn reusable_bytes(&self) -> std::io::Result<u64> {
+    pub fn disk_needs(&self) -> std::io::Result<Needs> {
         let allocated = self.shared.disk.open(FILE)?.allocated_bytes()?;
-        Ok(allocated.saturating_sub(self.shared.base().contents.file_bytes_bound()))
+        let inner = self.shared.inner();
+        let copyable = inner.layers.base.contents.file_bytes_bound().min(allocated);
+        Ok(Needs { unwritten: inner.flush_bytes_bound(), reusable: allocated - copyable, copyable })
     }
 
-    /// Returns true if the memtables have reached [`Options::unflushed_bytes_max`].
+    /// Limits the disk space that the flushes of the unflushed changes may take. The store flushes at half of it,
+    /// and is at capacity with all of it.
+    pub fn set_disk_budget(&self, bytes: u64) {
+        let mut inner = self.shared.inner();
+        inner.disk_budget = bytes;
+        if inner.must_flush_for_disk() {
+            self.shared.wake.notify_one();
+        }
+    }
+
+    /// Returns true if the memtables have reached [`Options::unflushed_bytes_max`], or the budget for the disk.
     pub fn is_at_capacity(&self) -> bool {
-        self.unflushed_bytes() >= self.shared.options.unflushed_bytes_max
+        let inner = self.shared.inner();
+        inner.memtable_bytes + inner.immutable_memtable_bytes
+            >= self.shared.options.unflushed_bytes_max
+            || inner.exceeds_disk_budget()
     }
 
     /// Waits while the store is at capacity. Commits never wait by themselves. Cancel-safe.
@@ -255,12 +278,26 @@ impl StateStore {
     /// # Errors
     /// If the store has failed.
     pub async fn wait_for_capacity(&self) -> Result<(), Fault> {
+        self.wait_for_flushes_while(|| self.is_at_capacity()).await
+    }
+
+    /// Waits while the unflushed changes exceed their budget for the disk, unless the store has failed. Call this
+    /// before each entry, because a flush cannot be split. Cancel-safe.
+    pub async fn wait_for_disk_budget(&self) {
+        let is_exceeded = || self.shared.inner().exceeds_disk_budget();
+        if is_exceeded() {
+            // The node learns of a failure elsewhere.
+            let _ = self.wait_for_flushes_while(is_exceeded).await;
+        }
+    }
+
+    async fn wait_for_flushes_while(&self, condition: impl Fn() -> bool) -> Result<(), Fault> {
         loop {
             let freed = self.shared.capacity_freed.notified();
             tokio::pin!(freed);
             freed.as_mut().enable();
             self.shared.check_failed()?;
-            if !self.is_at_capacity() {
+            if !condition() {
                 return Ok(());
             }
             freed.await;
@@ -369,6 +406,26 @@ impl StateStoreShared {
 }
 
 impl StateStoreInner {
+    /// Returns the most bytes that the flushes of both memtables write.
+    fn flush_bytes_bound(&self) -> u64 {
+        let StoreLayers { memtable, immutable, base, .. } = &self.layers;
+        // A flush copies no page twice.
+        let copied = |memtable: &Arc<Memtable>| {
+            (memtable.keys() as u64 * COPIED_BYTES_PER_KEY).min(base.contents.file_bytes_bound())
+        };
+        // redb splits a full page into halves, and rounds a large one up to a power of two.
+        let added = 2 * (self.memtable_bytes + self.immutable_memtable_bytes) as u64;
+        added + copied(memtable) + immutable.as_ref().map_or(0, copied)
+    }
+
+    fn exceeds_disk_budget(&self) -> bool {
+        self.flush_bytes_bound() > self.disk_budget
+    }
+
+    fn must_flush_for_disk(&self) -> bool {
+        self.flush_bytes_bound() > self.disk_budget / 2
+    }
+
     /// Freezes the memtable, and continues with an empty one. Returns `None` if there is nothing to
     /// flush.
     fn freeze_memtable(&mut self) -> Option<(Arc<Memtable>, StateFileHeader)> {

@@ -46,7 +46,7 @@ pub(crate) async fn open_files(
         ..
     } = environment;
     let reserve = Reserve::new(Arc::clone(disk), settings.reserve_bytes);
-    reserve.look(Needs::default())?;
+    let disk_budget = reserve.look(Needs::default())?;
     let skips = Skips::open(&**disk)?;
     data_dir::check_markers(&**disk)?;
     let expected = match &settings.join {
@@ -62,6 +62,7 @@ pub(crate) async fn open_files(
         _ => ExpectedIdentity::Node { node: settings.node, new_incarnation: driver.random() },
     };
     let (log, state) = data_dir::open(driver, disk, &expected, &settings.tuning, metrics).await?;
+    state.set_disk_budget(disk_budget);
     join::forget_incarnation(&**disk)?;
     let identity = log.identity();
     if identity.cluster == [0; 16] {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use quorate_core::state::Fault;
-use quorate_storage::reserve::Needs;
 
 use crate::context::NodeContext;
 use crate::data_dir::LOG_FILE;
@@ -50,10 +49,8 @@ pub(crate) async fn watch_free_space(node: NodeContext) {
     loop {
         node.driver.sleep(DISK_CHECK_PAUSE).await;
         let (reserve, state) = (node.reserve.clone(), node.state.clone());
-        let check = move || {
-            let unwritten = state.unflushed_bytes() as u64;
-            reserve.look(Needs { unwritten, reusable: state.reusable_bytes()? })
-        };
+        let check =
+            move || reserve.look(state.disk_needs()?).map(|budget| state.set_disk_budget(budget));
         if let Err(error) = node.driver.blocking(check).await {
             let message = format!("cannot check the free disk space: {error}");
             return node.failure.set(Fault::new(message));

@@ -30,7 +30,7 @@ pub(super) async fn purge_log(node: &NodeContext, kept_log: &KeptLog) {
         end: bounds.end,
         entry_bytes: (stats.bytes.load(Ordering::Relaxed).checked_div(written))
             .unwrap_or(DEFAULT_ENTRY_BYTES),
-        bytes_max: node.settings.log_keep_bytes,
+        bytes_max: node.settings.log_keep_bytes.min(node.reserve.log_bytes_max()),
         entries_min: node.settings.tuning.log_entries_kept_min,
         flushed,
         skipped: node.skips.newest(flushed),

@@ -183,6 +183,37 @@ async fn damage_after_a_crash_undoes_at_most_one_commit_and_no_vote() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn acknowledged_commit_that_is_damaged_after_a_crash_is_refused() {
+    let disk = MemoryDisk::new();
+    let log = try_open(&disk).unwrap();
+    for index in 0..5 {
+        log.append(vec![entry(1, index, 300)], drop).await.unwrap();
+        log.wait_durable(log.newest_sequence()).await.unwrap();
+    }
+    let before = disk.contents(FILE).unwrap();
+    log.append(vec![entry(1, 5, 300)], drop).await.unwrap();
+    log.wait_durable(log.newest_sequence()).await.unwrap();
+    let after = disk.contents(FILE).unwrap();
+    let changed = (HEADER_BYTES..after.len()).filter(|at| before.get(*at) != Some(&after[*at]));
+    let mut refused = 0;
+    for at in changed.step_by(23) {
+        let crashed = disk.copy();
+        crashed.damage(FILE, |bytes| bytes[at] ^= 1);
+        match try_open(&crashed) {
+            Ok(log) => assert_eq!(log.bounds().end, 6, "byte {at}"),
+            Err(error) if error.to_string().contains("acknowledged entries from 5 to 5") => {
+                refused += 1;
+                assert!(try_open(&crashed).is_err(), "a restart does not hide the loss");
+                crashed.remove(end_marker::END_FILE).unwrap();
+                assert_eq!(try_open(&crashed).unwrap().bounds().end, 5);
+            }
+            Err(error) => assert!(error.to_string().contains(FILE), "byte {at}: {error}"),
+        }
+    }
+    assert!(refused > 5, "{refused}");
+}
+
 #[test]
 fn redb_panic_is_reported_as_damage() {
     let error = file::guarded(|| -> Result<(), Error> { panic!("index out of bounds") });

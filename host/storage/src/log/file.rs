@@ -107,7 +107,7 @@ pub(super) fn identity(disk: &dyn Disk) -> Result<Option<Identity>, Error> {
 
 fn open_database(disk: &dyn Disk, name: &str, cache_bytes: usize) -> Result<Database, Error> {
     let backend = disk.open_database(name).map_err(|source| Error::Open { source })?;
-    guarded(|| Ok(redb_file::open(backend, cache_bytes, true)?))
+    guarded(|| Ok(redb_file::open(name, backend, cache_bytes, true)?))
 }
 
 /// Writes the format and the identity, and creates the tables.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use quorate_runtime::drive::{Driver, TaskHandle};
 
 use super::LogShared;
+use super::end_marker::EndMarker;
 use super::error::{Error, IntoIo};
 use super::file::{self, Database, LogWrite};
 use super::in_memory_log::{QueuedWrite, WriteBatch};
@@ -46,17 +47,19 @@ pub trait CommitObserver: fmt::Debug + Send + Sync {
 pub(super) fn start(
     driver: &Driver,
     shared: Arc<LogShared>,
+    end_marker: EndMarker,
     observer: Option<Arc<dyn CommitObserver>>,
 ) -> io::Result<TaskHandle> {
     let database = shared.database().clone();
     let guard = FailOnExit { shared };
-    let writer = LogWriter { driver: driver.clone(), guard, database, observer };
+    let writer = LogWriter { driver: driver.clone(), guard, database, end_marker, observer };
     driver.thread("quorate-log", STACK_BYTES, writer.run())
 }
 
 struct LogWriter {
     driver: Driver,
     database: Option<Arc<Database>>,
+    end_marker: EndMarker,
     observer: Option<Arc<dyn CommitObserver>>,
     guard: FailOnExit,
 }
@@ -94,7 +97,7 @@ impl LogWriter {
                         Err(error) => return shared.fail(batch.writes, error),
                     }
                 }
-                None if is_closing => return,
+                None if is_closing => return self.end_marker.clear(),
                 None => shared.work.notified().await,
             }
         }
@@ -103,7 +106,9 @@ impl LogWriter {
     fn commit(&self, database: &Database, batch: &WriteBatch) -> Result<(), Error> {
         let begin = self.driver.now();
         let writes = batch.writes.iter().map(|queued| &queued.write);
-        let bytes = file::commit(database, writes, batch.committed)?;
+        self.end_marker.prepare(writes.clone())?;
+        let bytes = file::commit(database, writes.clone(), batch.committed)?;
+        self.end_marker.advance(writes)?;
         let took = self.driver.now().duration_since(begin);
         let entries = batch.writes.iter().map(entry_count).sum();
         let stats = &self.guard.shared.stats;

@@ -21,7 +21,7 @@ use super::{OpenCheck, OpenError, StateStoreShared};
 use crate::disk::Disk;
 use crate::redb_file::{self, Guarded, catch_panic, checksum, is_damage};
 
-pub(super) const FILE: &str = "state.redb";
+pub const FILE: &str = "state.redb";
 
 const DATA: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("data");
 const META: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("meta");
@@ -124,7 +124,7 @@ impl Database {
     ) -> Result<Self, OpenError> {
         let backend = disk.open_database(name).map_err(|source| OpenError::Io { source })?;
         let check_integrity = check == OpenCheck::WholeFile;
-        let opened = guarded(|| Ok(redb_file::open(backend, cache_bytes, check_integrity)?));
+        let opened = guarded(|| Ok(redb_file::open(name, backend, cache_bytes, check_integrity)?));
         let file = opened.map_err(|error| match error {
             StateFileError::Redb(error) if !is_damage(&error) => match *error {
                 redb::Error::Io(source) => OpenError::Io { source },

@@ -66,11 +66,12 @@ impl ContentSummary {
         }
     }
 
-    /// Returns a size that is enough for a file with these contents. Pages are at least half full.
+    /// Returns a size that is enough for a file with these contents. redb merges a page only when it is less
+    /// than a third full.
     pub(super) fn file_bytes_bound(&self) -> u64 {
         /// Overhead of each key.
         const ENTRY_BYTES: u64 = 32;
-        self.keys.saturating_mul(ENTRY_BYTES).saturating_add(self.bytes).saturating_mul(2)
+        self.keys.saturating_mul(ENTRY_BYTES).saturating_add(self.bytes).saturating_mul(3)
     }
 }
 

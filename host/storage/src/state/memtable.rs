@@ -89,6 +89,10 @@ impl Memtable {
         gained
     }
 
+    pub(super) fn keys(&self) -> usize {
+        self.map().len()
+    }
+
     /// Returns `None` if the memtable has no write for `key`. The inner `None` is a tombstone.
     pub(super) fn get(&self, key: &[u8], at: u64) -> Option<Write> {
         self.map().get(key)?.at(at).cloned()

@@ -486,9 +486,84 @@ fn holes_in_the_file_are_not_reusable() {
             let file = disk.open(FILE).unwrap();
             let allocated = file.allocated_bytes().unwrap();
             most_holes = most_holes.max(file.length().unwrap() - allocated);
-            assert!(store.reusable_bytes().unwrap() + index * 70_000 <= allocated, "{index}");
-            assert!(store.reusable_bytes().unwrap() < 1 << 20, "nothing was deleted: {index}");
+            assert!(store.disk_needs().unwrap().reusable + index * 70_000 <= allocated, "{index}");
+            assert!(store.disk_needs().unwrap().reusable < 1 << 20, "nothing was deleted: {index}");
         }
         assert!(most_holes > 2 << 20, "{most_holes}");
+    });
+}
+
+/// Returns a store with 2,000 values that each fill a page.
+async fn store_with_full_pages(disk: &MemoryDisk) -> StateStore {
+    let store = open(disk).unwrap();
+    let value: Arc<[u8]> = vec![7; 3000].into();
+    let writes = (0..2000).map(|key| (format!("{key:04}").into_bytes(), Some(value.clone())));
+    store.commit(at(1), writes.collect(), None);
+    store.flush_memtable().await.unwrap();
+    store
+}
+
+fn allocated(disk: &MemoryDisk) -> u64 {
+    disk.open(FILE).unwrap().allocated_bytes().unwrap()
+}
+
+#[test]
+fn need_of_a_flush_covers_what_it_writes() {
+    for (step, suffix, bytes) in [(1, "+", 4), (7, "+", 4), (3, "", 2100), (40, "+", 70_000)] {
+        simulate(async {
+            let disk = MemoryDisk::new();
+            let store = store_with_full_pages(&disk).await;
+            let keys = (0..2000).step_by(step).map(|key| format!("{key:04}{suffix}").into_bytes());
+            store.commit(at(2), keys.map(|key| (key, Some(vec![1; bytes].into()))).collect(), None);
+            let (need, before) = (store.disk_needs().unwrap().unwritten, allocated(&disk));
+            store.flush_memtable().await.unwrap();
+            let written = allocated(&disk) - before;
+            assert!((need / 4..=need).contains(&written), "{step}: {written} of {need}");
+        });
+    }
+}
+
+#[test]
+fn small_scattered_writes_stay_within_the_budget_for_the_disk() {
+    simulate(async {
+        let disk = MemoryDisk::new();
+        let store = store_with_full_pages(&disk).await;
+        disk.limit_bytes(Some(allocated(&disk) + (2 << 20)));
+        store.set_disk_budget(512 << 10);
+        for key in 0..2000 {
+            store.wait_for_disk_budget().await;
+            store.commit(at(2 + key), put(&[(&format!("{key:04}+"), "seen")]), None);
+        }
+        store.flush_memtable().await.unwrap();
+    });
+}
+
+#[test]
+fn compaction_gives_the_space_of_deleted_data_back() {
+    simulate(async {
+        let disk = MemoryDisk::new();
+        let store = store_with_full_pages(&disk).await;
+        let deleted = (0..2000).filter(|key| key % 20 != 19);
+        store.commit(
+            at(2),
+            deleted.map(|key| (format!("{key:04}").into_bytes(), None)).collect(),
+            None,
+        );
+        store.flush_memtable().await.unwrap();
+        let expected = contents(&*store.view());
+        store.close().await;
+        let before = allocated(&disk);
+        disk.limit_bytes(Some(before + (1 << 20)));
+        crate::compact(&disk, FILE).unwrap();
+        assert!(allocated(&disk) < before / 5, "{} of {before}", allocated(&disk));
+        let store = open(&disk).unwrap();
+        assert_eq!((contents(&*store.view()), store.applied()), (expected, Some(at(2))));
+        store.close().await;
+
+        disk.damage(FILE, |bytes| {
+            let value = bytes.windows(3000).position(|window| window == [7; 3000]).unwrap();
+            bytes[value..].iter_mut().filter(|byte| **byte == 7).for_each(|byte| *byte = 6);
+        });
+        assert!(crate::compact(&disk, FILE).is_err());
     });
 }

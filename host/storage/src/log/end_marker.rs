@@ -1,0 +1,86 @@
+//! `raft.end`: the end of the log that this node has acknowledged.
+//!
+//! After a crash, redb drops a last commit with a wrong checksum. That is right for an interrupted commit, but
+//! loses acknowledged entries if the commit was complete and is damaged. The marker tells the two apart: it is
+//! written after a commit is durable. It is not synced, so it may be behind after a power loss, but never ahead.
+//!
+//! Closing the log clears the marker. redb itself refuses any damage then.
+
+use std::io;
+
+use redb::StorageBackend;
+
+use super::error::Error;
+use super::file::{LogWrite, RecoveredLog};
+use crate::disk::Disk;
+use crate::redb_file::checksum;
+
+pub(super) const END_FILE: &str = "raft.end";
+
+#[derive(Debug)]
+pub(super) struct EndMarker {
+    file: Box<dyn StorageBackend>,
+    /// Part of the checksum, so that the marker of another log does not count.
+    incarnation: [u8; 16],
+}
+
+impl EndMarker {
+    /// Checks that the log has all entries that an earlier process has acknowledged.
+    pub(super) fn open(disk: &dyn Disk, log: &RecoveredLog) -> Result<Self, Error> {
+        let file = disk.open_database(END_FILE).map_err(|source| Error::Open { source })?;
+        let mut stored = [0; 16];
+        if file.len().map_err(io::Error::from)? >= 16 {
+            file.read(0, &mut stored).map_err(io::Error::from)?;
+        }
+        let marker = Self { file, incarnation: log.identity.incarnation };
+        let (acknowledged, end) = (u64::from_be_bytes(stored.as_chunks().0[0]), log.end);
+        if stored == marker.encode(acknowledged) && acknowledged > end {
+            return Err(Error::damaged(format!(
+                "it has lost the acknowledged entries from {end} to {}. Replace this node. If it is the only \
+                 one, delete {END_FILE} to continue without them",
+                acknowledged - 1
+            )));
+        }
+        marker.write(end)?;
+        Ok(marker)
+    }
+
+    /// Call this before a commit. The marker must not stay ahead of a log that becomes shorter.
+    pub(super) fn prepare<'a>(
+        &self,
+        mut writes: impl Iterator<Item = &'a LogWrite>,
+    ) -> Result<(), Error> {
+        if writes.any(|write| matches!(write, LogWrite::Truncate { .. })) {
+            self.write(0)?;
+            self.file.sync_data().map_err(io::Error::from)?;
+        }
+        Ok(())
+    }
+
+    /// Call this after a commit, and before anybody learns of it.
+    pub(super) fn advance<'a>(
+        &self,
+        writes: impl Iterator<Item = &'a LogWrite>,
+    ) -> Result<(), Error> {
+        let end = writes.fold(None, |end, write| match write {
+            LogWrite::Append(entries) => entries.last().map(|last| last.position.index + 1).or(end),
+            LogWrite::Truncate { .. } => None,
+            _ => end,
+        });
+        end.map_or(Ok(()), |end| self.write(end))
+    }
+
+    /// Call this when the log is closed. If it fails, the marker is still right.
+    pub(super) fn clear(&self) {
+        let _ = self.write(0);
+    }
+
+    fn write(&self, end: u64) -> Result<(), Error> {
+        Ok(self.file.write(0, &self.encode(end)).map_err(io::Error::from)?)
+    }
+
+    fn encode(&self, end: u64) -> [u8; 16] {
+        let checksum = checksum(&self.incarnation, &end.to_be_bytes());
+        ((u128::from(end) << 64) | u128::from(checksum)).to_be_bytes()
+    }
+}
