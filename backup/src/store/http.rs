@@ -1,55 +1,214 @@
-//! Lets object_store use the HTTP client of the nodes.
+//! The HTTP client for object_store: it keeps connections, limits their time, and uses proxies.
 
 use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use object_store::ClientOptions;
+use futures::future::BoxFuture;
+use http_body_util::{BodyExt as _, Limited};
+use humantime_serde::re::humantime::parse_duration;
+use hyper::Uri;
+use hyper::header::{AUTHORIZATION, HeaderValue, PROXY_AUTHORIZATION};
+use hyper_util::client::legacy::Client as Pool;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::legacy::connect::{Connected, Connection};
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
+    HttpResponse, HttpService,
 };
+use object_store::{ClientConfigKey, ClientOptions};
 use quorate_http::outbound::{self, AnyError};
+use quorate_http::server::ByteStream;
 use quorate_node::error_chain::ErrorChain;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
+use tower_service::Service;
 
 use super::OBJECT_BYTES_MAX;
+use super::s3::without_foreign_keys;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for a request with its response. The largest object needs 1.1 Mbit/s.
-const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time for a request to the service that has the credentials of a container or an instance.
+const LOCAL_SERVICE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Amazon closes an idle connection after about 20 s.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
-pub(super) struct Connector;
+pub(super) struct Connector {
+    pub(super) tls: outbound::Connector,
+    pub(super) proxies: Arc<Matcher>,
+    /// `AWS_CONTAINER_AUTHORIZATION_TOKEN`. object_store can read such a token only from a file.
+    pub(super) container_token: Option<HeaderValue>,
+}
 
 impl HttpConnector for Connector {
-    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Client(outbound::Connector::with_system_authorities())))
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let time = |key: ClientConfigKey| {
+            parse_duration(&options.get_config_value(&key).unwrap_or_default()).map_err(|error| {
+                let source = format!("AWS_{}: {error}", key.as_ref().to_uppercase()).into();
+                object_store::Error::Generic { store: "S3", source }
+            })
+        };
+        // object_store sets this only for the credentials of a container or an instance. No proxy can reach those.
+        let allow_http = options.get_config_value(&ClientConfigKey::AllowHttp);
+        let is_local = allow_http.is_some_and(|value| value == "true");
+        let dialer = Dialer {
+            tls: self.tls.clone(),
+            proxies: (!is_local).then(|| Arc::clone(&self.proxies)),
+            time_max: time(ClientConfigKey::ConnectTimeout)?,
+        };
+        let mut pool = Pool::builder(TokioExecutor::new());
+        pool.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIME_MAX);
+        Ok(HttpClient::new(Client {
+            pool: pool.build(dialer.clone()),
+            dialer,
+            time_max: if is_local {
+                LOCAL_SERVICE_TIMEOUT
+            } else {
+                time(ClientConfigKey::Timeout)?
+            },
+            token: self.container_token.clone().filter(|_| is_local),
+        }))
     }
 }
 
 #[derive(Debug)]
-struct Client(outbound::Connector);
+struct Client {
+    pool: Pool<Dialer, HttpRequestBody>,
+    dialer: Dialer,
+    /// Time for a request with its response.
+    time_max: Duration,
+    token: Option<HeaderValue>,
+}
 
 #[async_trait]
 impl HttpService for Client {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let stream =
-            within(CONNECT_TIMEOUT, HttpErrorKind::Connect, self.0.connect(request.uri())).await?;
-        let exchange = outbound::exchange(stream, request, OBJECT_BYTES_MAX as usize);
-        Ok(within(EXCHANGE_TIMEOUT, HttpErrorKind::Interrupted, exchange).await?.map(Into::into))
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let url = request.uri().clone();
+        let headers = request.headers_mut();
+        if headers.get(AUTHORIZATION).is_some_and(HeaderValue::is_empty) {
+            headers.remove(AUTHORIZATION);
+            headers.extend(self.token.clone().map(|token| (AUTHORIZATION, token)));
+        }
+        // With TLS, the proxy gets its password when the tunnel is opened.
+        if let Some(proxy) = self.dialer.proxy_for(&url).filter(|_| is_plain(&url)) {
+            headers.extend(proxy.basic_auth().map(|it| (PROXY_AUTHORIZATION, it.clone())));
+        }
+        let exchange = async {
+            let (head, body) = self.pool.request(request).await?.into_parts();
+            let mut body =
+                Limited::new(body, OBJECT_BYTES_MAX as usize).collect().await?.to_bytes();
+            if url.query().is_some_and(|query| query.contains("list-type=2")) {
+                body = without_foreign_keys(&String::from_utf8_lossy(&body)).into();
+            }
+            Ok::<_, AnyError>(HttpResponse::from_parts(head, body.into()))
+        };
+        let why = match timeout(self.time_max, exchange).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => ErrorChain(&*error).to_string(),
+            Err(_) => format!("no answer in {:?}", self.time_max),
+        };
+        // object_store repeats a request after this kind of error. All requests of an archive may be repeated.
+        Err(HttpError::new(HttpErrorKind::Request, io::Error::other(why)))
     }
 }
 
-/// object_store decides by the `kind` of an error if it repeats the request.
-async fn within<T>(
-    limit: Duration,
-    kind: HttpErrorKind,
-    work: impl Future<Output = Result<T, AnyError>>,
-) -> Result<T, HttpError> {
-    let why = match timeout(limit, work).await {
-        Ok(Ok(done)) => return Ok(done),
-        Ok(Err(error)) => ErrorChain(&*error).to_string(),
-        Err(_) => format!("no answer in {limit:?}"),
-    };
-    Err(HttpError::new(kind, io::Error::other(why)))
+fn is_plain(url: &Uri) -> bool {
+    url.scheme_str() == Some("http")
+}
+
+/// Opens the connections of the pool.
+#[derive(Debug, Clone)]
+struct Dialer {
+    tls: outbound::Connector,
+    proxies: Option<Arc<Matcher>>,
+    time_max: Duration,
+}
+
+impl Dialer {
+    fn proxy_for(&self, url: &Uri) -> Option<Intercept> {
+        self.proxies.as_ref()?.intercept(url)
+    }
+
+    async fn open(self, url: Uri) -> Result<Stream, AnyError> {
+        let Some(proxy) = self.proxy_for(&url) else {
+            return Ok(Stream { inner: self.tls.connect(&url).await?, is_proxy: false });
+        };
+        let failed = |why: &dyn std::fmt::Display| format!("the proxy {}: {why}", proxy.uri());
+        if !matches!(proxy.uri().scheme_str(), Some("http" | "https")) {
+            return Err(failed(&"only HTTP proxies are supported").into());
+        }
+        if is_plain(&url) {
+            let inner = self.tls.connect(proxy.uri()).await.map_err(|error| failed(&error))?;
+            return Ok(Stream { inner, is_proxy: true });
+        }
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), Self { proxies: None, ..self.clone() });
+        if let Some(password) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(password.clone());
+        }
+        let tunnel = tunnel.call(url.clone()).await.map_err(|error| failed(&ErrorChain(&error)))?;
+        Ok(Stream { inner: self.tls.encrypt(&url, tunnel.into_inner()).await?, is_proxy: false })
+    }
+}
+
+impl Service<Uri> for Dialer {
+    type Response = TokioIo<Stream>;
+    type Error = AnyError;
+    type Future = BoxFuture<'static, Result<Self::Response, AnyError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), AnyError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, url: Uri) -> Self::Future {
+        let (time_max, opening) = (self.time_max, self.clone().open(url));
+        Box::pin(async move {
+            let opened = timeout(time_max, opening).await;
+            opened.map_err(|_| format!("no connection in {time_max:?}"))?.map(TokioIo::new)
+        })
+    }
+}
+
+struct Stream {
+    inner: Box<dyn ByteStream>,
+    /// Requests must name their whole URL.
+    is_proxy: bool,
+}
+
+impl Connection for Stream {
+    fn connected(&self) -> Connected {
+        Connected::new().proxy(self.is_proxy)
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
 }

@@ -1,17 +1,19 @@
 //! An archive in a bucket of S3, or of a server with the same API.
 
+mod variables;
+
 use std::io;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::AmazonS3;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 
-use super::http::Connector;
+use self::variables::Variables;
 use super::{Store, check_length};
 
 pub struct S3Bucket(PrefixStore<AmazonS3>);
@@ -29,43 +31,69 @@ impl S3Bucket {
     /// # Errors
     /// A description of the mistake in the location or the variables.
     pub fn from_environment(location: &str) -> Result<Self, String> {
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        Self::from_variables(location, variables)
+    }
+
+    /// Like [`Self::from_environment`], with these variables instead of those of the process.
+    ///
+    /// # Errors
+    /// A description of the mistake in the location or the variables.
+    pub fn from_variables(
+        location: &str,
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, String> {
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
         let is_name = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
         if bucket.is_empty() || !bucket.chars().all(is_name) {
             return Err(format!("{bucket:?} is not the name of a bucket"));
         }
         let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
-        let builder = AmazonS3Builder::from_env();
-        let value = |key| builder.get_config_value(&key).filter(|value| !value.is_empty());
-        // Without keys, object_store would wait for the metadata service of EC2.
-        let keys =
-            value(AmazonS3ConfigKey::AccessKeyId).zip(value(AmazonS3ConfigKey::SecretAccessKey));
-        let (id, _) = keys.ok_or("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY must be set")?;
-        // object_store panics at values that do not fit into a URL or a header.
-        let endpoint =
-            value(AmazonS3ConfigKey::S3Endpoint).or_else(|| value(AmazonS3ConfigKey::Endpoint));
-        if let Some(endpoint) = endpoint.filter(|endpoint| !is_url(endpoint)) {
-            return Err(format!("the endpoint {endpoint:?} is not a URL like https://HOST:PORT"));
-        }
-        let (region, token) = (value(AmazonS3ConfigKey::Region), value(AmazonS3ConfigKey::Token));
-        let mut texts = [Some(id), region, token].into_iter().flatten();
-        if !texts.all(|text| text.bytes().all(|byte| byte.is_ascii_graphic())) {
-            return Err("a variable AWS_* has a space or a line end in its value".to_owned());
-        }
+        let builder = Variables::new(variables).builder()?;
         // The copier has its own retries, and other commands should report an outage soon.
         let retry_timeout = Duration::from_secs(30);
         let retry = RetryConfig { max_retries: 3, retry_timeout, ..RetryConfig::default() };
         let builder = builder.with_bucket_name(bucket).with_retry(retry);
-        let store = builder.with_http_connector(Connector).build();
+        // Some servers cannot delete in bulk, and an archive deletes one object at a time anyway.
+        let store = builder.with_disable_bulk_delete(true).build();
         Ok(Self(PrefixStore::new(store.map_err(|error| error.to_string())?, prefix)))
     }
 }
 
-fn is_url(text: &str) -> bool {
-    text.parse::<hyper::Uri>().is_ok_and(|url| {
-        let port_is_valid =
-            url.port().is_some() || url.authority().map(|it| it.as_str()) == url.host();
-        matches!(url.scheme_str(), Some("http" | "https")) && port_is_valid
+/// Removes the keys that object_store cannot take from a page of a listing. A single one would fail the whole page.
+pub(super) fn without_foreign_keys(page: &str) -> String {
+    let mut page = page.to_owned();
+    for (element, name) in [("Contents", "Key"), ("CommonPrefixes", "Prefix")] {
+        let [start, end, name_start, name_end] = [
+            format!("<{element}>"),
+            format!("</{element}>"),
+            format!("<{name}>"),
+            format!("</{name}>"),
+        ];
+        let is_foreign = |item: &str| {
+            let key = item.split_once(&name_start).and_then(|(_, rest)| rest.split_once(&name_end));
+            key.is_some_and(|(key, _)| {
+                Path::parse(key).is_err()
+                    || has_escaped_control(key)
+                    || (name == "Key" && key.ends_with('/'))
+            })
+        };
+        let parts = page.split_inclusive(&end).map(|part| match part.split_once(&start) {
+            Some((before, item)) if item.ends_with(&end) && is_foreign(item) => before,
+            _ => part,
+        });
+        page = parts.collect();
+    }
+    page
+}
+
+/// Returns true if XML has a control character in the form `&#10;` or `&#xA;`.
+fn has_escaped_control(xml: &str) -> bool {
+    xml.split("&#").skip(1).filter_map(|rest| rest.split_once(';')).any(|(number, _)| {
+        let (digits, radix) = number.strip_prefix('x').map_or((number, 10), |digits| (digits, 16));
+        u8::from_str_radix(digits, radix).is_ok_and(|byte| byte.is_ascii_control())
     })
 }
 

@@ -12,4 +12,5 @@ mod install;
 mod library;
 mod messages;
 mod modules;
+mod s3;
 mod templates;

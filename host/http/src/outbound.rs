@@ -2,6 +2,7 @@
 //! no redirect. Callers limit the time.
 
 use std::error::Error;
+use std::path::Path;
 use std::sync::Arc;
 
 use axum::body::Bytes;
@@ -19,13 +20,24 @@ use crate::server::ByteStream;
 
 pub type AnyError = Box<dyn Error + Send + Sync>;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Connector(Arc<ClientConfig>);
 
 impl Connector {
     /// Trusts the certificate authorities of the system, or those in `SSL_CERT_FILE`. Blocks to read them.
     pub fn with_system_authorities() -> Self {
+        Self::with_system_authorities_and(RootCertStore::empty())
+    }
+
+    /// Also trusts the authorities in a PEM file. Returns `None` if the file has none.
+    pub fn with_authorities_in(file: &Path) -> Option<Self> {
         let mut authorities = RootCertStore::empty();
+        let found = rustls_native_certs::load_certs_from_paths(Some(file), None);
+        authorities.add_parsable_certificates(found.certs);
+        (!authorities.is_empty()).then(|| Self::with_system_authorities_and(authorities))
+    }
+
+    fn with_system_authorities_and(mut authorities: RootCertStore) -> Self {
         authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         #[expect(deprecated, reason = "the other provider is a second library for cryptography")]
         let provider = rustls::crypto::ring::default_provider();
@@ -42,17 +54,32 @@ impl Connector {
     /// # Errors
     /// If the server cannot be reached, or its certificate is not trusted.
     pub async fn connect(&self, url: &Uri) -> Result<Box<dyn ByteStream>, AnyError> {
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
         let is_plain = url.scheme_str() == Some("http");
         let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
-        let stream = TcpStream::connect((host, port)).await?;
+        let stream = TcpStream::connect((host(url), port)).await?;
         stream.set_nodelay(true)?;
         if is_plain {
             return Ok(Box::new(stream));
         }
-        let name = ServerName::try_from(host.to_owned())?;
+        self.encrypt(url, stream).await
+    }
+
+    /// Begins TLS with the server of `url`, over a connection that leads to it.
+    ///
+    /// # Errors
+    /// If the connection breaks, or the certificate is not trusted.
+    pub async fn encrypt(
+        &self,
+        url: &Uri,
+        stream: impl ByteStream + 'static,
+    ) -> Result<Box<dyn ByteStream>, AnyError> {
+        let name = ServerName::try_from(host(url).to_owned())?;
         Ok(Box::new(TlsConnector::from(Arc::clone(&self.0)).connect(name, stream).await?))
     }
+}
+
+fn host(url: &Uri) -> &str {
+    url.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
 /// Sends a request with a whole URL, and receives the response.

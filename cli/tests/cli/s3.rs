@@ -1,0 +1,261 @@
+//! The variables for S3, against one server on loopback that plays S3, the services for credentials, and a proxy.
+//!
+//! A real server is in tests/tests/cluster/production/backup.rs.
+
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+
+use quorate_backup::{S3Bucket, Store as _};
+use quorate_raft::network::tls::Tls;
+use tempfile::TempDir;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
+const KEYS: &str = "AWS_ACCESS_KEY_ID=fixed AWS_SECRET_ACCESS_KEY=secret";
+/// Nothing listens there, so only a proxy can answer.
+const BEHIND_PROXY: &str = "127.0.0.1:1";
+
+struct Server {
+    address: String,
+    folder: TempDir,
+    /// The heads of all requests in lower case, by connection.
+    connections: Arc<Mutex<Vec<Vec<String>>>>,
+}
+
+impl Server {
+    async fn start() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let mut identity = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        identity.args(["identity", "new", "keys", "--node", "127.0.0.1"]).current_dir(&folder);
+        assert!(identity.output().unwrap().status.success());
+        std::fs::write(folder.path().join("token"), "from-file").unwrap();
+        let tls: Tls =
+            quorate_node::identity::read_tls(&folder.path().join("keys/node-1")).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let connections = Arc::<Mutex<Vec<Vec<String>>>>::default();
+        let all = Arc::clone(&connections);
+        tokio::spawn(async move {
+            for number in 0.. {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                all.lock().unwrap().push(Vec::new());
+                let (all, tls) = (Arc::clone(&all), tls.clone());
+                tokio::spawn(async move {
+                    let note = |head: &str| all.lock().unwrap()[number].push(head.to_owned());
+                    if serve(&mut stream, &note).await.is_some()
+                        && let Ok(mut stream) = tls.accept_anyone(stream).await
+                    {
+                        serve(&mut stream, &note).await;
+                    }
+                });
+            }
+        });
+        Self { address, folder, connections }
+    }
+
+    /// In `variables`, `@` stands for this server and `%` for its folder. No default leads to another host.
+    fn bucket(&self, variables: &str) -> Result<S3Bucket, String> {
+        self.connections.lock().unwrap().iter_mut().for_each(Vec::clear);
+        let all = format!(
+            "AWS_ENDPOINT_URL=http://@ AWS_ENDPOINT_URL_STS=http://@/sts \
+             AWS_EC2_METADATA_SERVICE_ENDPOINT=http://@/ AWS_METADATA_ENDPOINT=http://@ {variables}"
+        );
+        let pairs = all.split_whitespace().map(|pair| {
+            let (name, value) = pair.split_once('=').unwrap();
+            let value = value.replace('@', &self.address).replace('^', "@");
+            (name.to_owned(), value.replace('%', self.folder.path().to_str().unwrap()))
+        });
+        S3Bucket::from_variables("bucket/orders", pairs)
+    }
+
+    /// Reads an object, and returns the heads of all requests.
+    async fn get(&self, variables: &str) -> Vec<String> {
+        let object = self.bucket(variables).unwrap().get("a").await.unwrap();
+        assert_eq!(object.as_deref(), Some(&b"object"[..]));
+        self.connections.lock().unwrap().concat()
+    }
+}
+
+/// Answers requests until the connection ends, or until it becomes a tunnel.
+async fn serve(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    note: &impl Fn(&str),
+) -> Option<()> {
+    loop {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(stream.read_u8().await.ok()?.to_ascii_lowercase().into());
+        }
+        note(&head);
+        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+        stream.read_exact(&mut vec![0; length.map_or(0, |it| it.parse().unwrap())]).await.ok()?;
+        let line = head.lines().next()?;
+        if line.starts_with("connect ") {
+            return stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.ok();
+        }
+        if !line.contains("/silent ") {
+            let body = answer(line);
+            let response = format!(
+                "HTTP/1.1 200 OK\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            stream.write_all(response.as_bytes()).await.ok()?;
+            stream.flush().await.ok()?;
+        }
+    }
+}
+
+fn answer(request: &str) -> String {
+    let json = |id: &str| {
+        format!(
+            r#"{{"AccessKeyId":"{id}","SecretAccessKey":"s","Token":"t","Expiration":"2999-01-01T00:00:00Z"}}"#
+        )
+    };
+    let page = |keys: &[&str], end: &str| {
+        let item = |key| {
+            format!(
+                "<Contents><Key>orders/{key}</Key><Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified></Contents>"
+            )
+        };
+        format!(
+            "<ListBucketResult>{}{end}</ListBucketResult>",
+            keys.iter().map(item).collect::<String>()
+        )
+    };
+    match request {
+        _ if request.contains("/container ") => json("container"),
+        _ if request.contains("/security-credentials/ ") => "role".to_owned(),
+        _ if request.contains("/security-credentials/role ") => json("instance"),
+        _ if request.contains("/sts?") => "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult>\
+            <Credentials><AccessKeyId>web</AccessKeyId><SecretAccessKey>s</SecretAccessKey>\
+            <SessionToken>t</SessionToken><Expiration>2999-01-01T00:00:00Z</Expiration></Credentials>\
+            </AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>"
+            .to_owned(),
+        _ if request.contains("continuation-token=2") => page(&["a", "b//c", "", "r&amp;d", "&#39;"], ""),
+        _ if request.contains("list-type") => {
+            page(&["../x", "x&#xA;", "x&#13;", "x\ty", "a/"], "<NextContinuationToken>2</NextContinuationToken>")
+        }
+        _ => "object".to_owned(),
+    }
+}
+
+#[tokio::test]
+async fn credentials_come_from_keys_or_a_role() {
+    let server = Server::start().await;
+    let container = "AWS_CONTAINER_CREDENTIALS_FULL_URI=http://@/container";
+    for (variables, id, first_request) in [
+        (KEYS, "fixed", "get /bucket/orders/a"),
+        (
+            "AWS_ROLE_ARN=arn AWS_WEB_IDENTITY_TOKEN_FILE=%/token",
+            "web",
+            "webidentitytoken=from-file",
+        ),
+        (container, "container", "get /container"),
+        (
+            &format!("{container} AWS_CONTAINER_AUTHORIZATION_TOKEN=given"),
+            "container",
+            "authorization: given",
+        ),
+        (
+            &format!("{container} AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=%/token"),
+            "container",
+            "authorization: from-file",
+        ),
+        ("AWS_ACCESS_KEY_ID= AWS_SECRET_ACCESS_KEY=", "instance", "put /latest/api/token"),
+    ] {
+        let heads = server.get(variables).await;
+        assert!(heads[0].contains(first_request), "{variables}: {heads:?}");
+        assert!(
+            heads.last().unwrap().contains(&format!("credential={id}/")),
+            "{variables}: {heads:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn empty_variables_count_as_not_set() {
+    let empty = "AWS_ENDPOINT_URL_S3= AWS_SESSION_TOKEN= AWS_REGION= AWS_CA_BUNDLE= http_proxy=";
+    let heads = Server::start().await.get(&format!("{KEYS} {empty} AWS_DEFAULT_REGION=eu")).await;
+    assert!(heads[0].contains("/eu/s3/") && !heads[0].contains("security-token"), "{heads:?}");
+}
+
+#[tokio::test]
+async fn mistake_in_a_variable_is_named() {
+    let server = Server::start().await;
+    for variable in [
+        "AWS_ACCESS_KEY_ID=alone",
+        "AWS_ROLE_ARN=alone",
+        "AWS_PROFILE=work",
+        "AWS_ENDPOINT_URL_S3=localhost",
+        "AWS_REGION=é",
+        "AWS_TIMEOUT=soon",
+        "AWS_CA_BUNDLE=%/token",
+        "HTTPS_PROXY=ftp://@",
+    ] {
+        let error = server.bucket(variable).unwrap_err();
+        assert!(error.contains(variable.split_once('=').unwrap().0), "{variable}: {error}");
+    }
+    assert!(
+        server.bucket("AWS_EC2_METADATA_DISABLED=true").unwrap_err().contains("no credentials")
+    );
+}
+
+#[tokio::test]
+async fn proxy_carries_all_requests_but_those_to_this_host() {
+    let server = Server::start().await;
+    let password = "proxy-authorization: basic";
+    let heads = server
+        .get(&format!("AWS_ENDPOINT_URL=http://{BEHIND_PROXY} HTTP_PROXY=http://u:p^@"))
+        .await;
+    assert!(heads[0].starts_with("put /latest/") && !heads[0].contains(password), "{heads:?}");
+    let last = heads.last().unwrap();
+    assert!(
+        last.starts_with(&format!("get http://{BEHIND_PROXY}/")) && last.contains(password),
+        "{last}"
+    );
+
+    let tunnel = format!("{KEYS} AWS_ENDPOINT_URL=https://{BEHIND_PROXY} https_proxy=u:p^@");
+    let heads = server.get(&format!("{tunnel} AWS_CA_BUNDLE=%/keys/ca.crt")).await;
+    assert!(
+        heads[0].starts_with(&format!("connect {BEHIND_PROXY} ")) && heads[0].contains(password)
+    );
+    assert!(heads[1].starts_with("get /bucket/") && !heads[1].contains(password), "{heads:?}");
+    let untrusted = server.bucket(&tunnel).unwrap().get("a").await.unwrap_err();
+    assert!(untrusted.to_string().contains("certificate"), "{untrusted}");
+
+    server.get(&format!("{KEYS} http_proxy=http://{BEHIND_PROXY} NO_PROXY=127.0.0.1")).await;
+}
+
+#[tokio::test]
+async fn requests_share_a_connection_and_delete_one_object_at_a_time() {
+    let server = Server::start().await;
+    let bucket = server.bucket(KEYS).unwrap();
+    for _ in 0..10 {
+        bucket.put("a", "new".into()).await.unwrap();
+        bucket.delete("a").await.unwrap();
+    }
+    let connections = server.connections.lock().unwrap().clone();
+    // A connection may return to the pool just after the next request has looked for one.
+    assert!(connections.len() <= 3, "{connections:?}");
+    let is_deletion = |head: &&String| head.starts_with("delete /bucket/orders/a ");
+    assert_eq!(connections.concat().iter().filter(is_deletion).count(), 10);
+}
+
+#[tokio::test]
+async fn request_to_a_silent_server_ends() {
+    let server = Server::start().await;
+    let error = server
+        .bucket(&format!("{KEYS} AWS_TIMEOUT=50ms"))
+        .unwrap()
+        .get("silent")
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("no answer in 50ms"), "{error}");
+}
+
+#[tokio::test]
+async fn foreign_keys_do_not_end_a_listing() {
+    let (server, mut paths) = (Server::start().await, Vec::new());
+    server.bucket(KEYS).unwrap().list(&mut |path, _| paths.push(path.to_owned())).await.unwrap();
+    assert_eq!(paths, ["a", "r&d", "'"]);
+}
