@@ -58,7 +58,7 @@ add_licenses() {
 # add_manual DIRECTORY: hints of the program name its pages as docs/NAME.md.
 add_manual() {
     (cd "$sources" && find README.md ARCHITECTURE.md CHANGELOG.md docs -name '*.md' -o -name '*.png' &&
-        ls packaging/*.service packaging/prometheus/alerts.yml) | while read -r file; do
+        ls packaging/*.service packaging/*.timer packaging/prometheus/alerts.yml) | while read -r file; do
         install -D -m 644 "$sources/$file" "$1/$file"
     done
 }

@@ -1,13 +1,11 @@
-//! The objects of one cluster, and the entries that can be restored from them.
+//! The objects of one timeline, and the entries that can be restored from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use crate::error::{Error, Result};
-use crate::names::{ClusterId, Name, SegmentName, SnapshotName, Upload};
-use crate::store::Store;
+use crate::names::{Name, SegmentName, SnapshotName, Upload};
 
-/// Segments may overlap, because two copiers may run.
+/// Segments may overlap, because two copiers may run, and because merged ones are deleted later.
 #[derive(Debug, Clone, Default)]
 pub struct Catalog {
     /// With their lengths in bytes.
@@ -33,23 +31,9 @@ pub struct Span {
 }
 
 impl Catalog {
-    /// Lists the objects of all clusters. Ignores objects with other names.
-    ///
-    /// # Errors
-    /// If the store fails.
-    pub async fn list(store: &dyn Store) -> Result<BTreeMap<ClusterId, Self>> {
-        let mut catalogs = BTreeMap::<ClusterId, Self>::new();
-        let mut add = |path: &str, bytes| {
-            if let Some((cluster, name)) = Name::parse(path) {
-                catalogs.entry(cluster).or_default().add(name, bytes);
-            }
-        };
-        store.list(&mut add).await.map_err(|error| Error::store("list", "the archive", error))?;
-        catalogs.values_mut().for_each(Self::find_broken);
-        Ok(catalogs)
-    }
-
-    fn find_broken(&mut self) {
+    /// Sorts the snapshots into those that have all their parts, and the others.
+    pub(crate) fn find_broken(&mut self) {
+        self.snapshots.extend(std::mem::take(&mut self.broken).into_keys());
         self.snapshots.retain(|snapshot| {
             let is_missing = |number: &u64| !self.parts.contains_key(&(snapshot.upload, *number));
             let missing = (0..snapshot.parts).find(is_missing);
@@ -61,8 +45,7 @@ impl Catalog {
     /// Returns a missing part of the newest snapshot.
     pub(crate) fn missing_part(&self) -> Option<Name> {
         let (broken, number) = self.broken.last_key_value()?;
-        let is_newest =
-            self.snapshots.last().is_none_or(|it| it.upload.index < broken.upload.index);
+        let is_newest = self.snapshots.last().is_none_or(|it| it.upload < broken.upload);
         is_newest.then_some(Name::Part(broken.upload, *number))
     }
 
@@ -107,18 +90,29 @@ impl Catalog {
         spans
     }
 
-    /// Returns the entries between the spans. If segments follow the last span, the entries from there to the
-    /// end are a gap too: they cannot be restored.
-    pub fn gaps(&self) -> Vec<RangeInclusive<u64>> {
-        let spans = self.spans();
-        let end = self.segments.keys().map(|segment| segment.last + 1).max();
-        let ends = spans.iter().skip(1).map(|span| span.first).chain(end);
-        let gaps = spans.iter().zip(ends).enumerate().filter_map(|(number, (span, end))| {
-            // The entry of a snapshot is missing even if the state before it can be restored.
-            let last = if number + 1 < spans.len() { end } else { end - 1 };
-            (span.last < last).then(|| span.last + 1..=last)
-        });
-        gaps.collect()
+    /// Returns the index of the last entry that any object has.
+    pub(crate) fn end(&self) -> Option<u64> {
+        let snapshots = self.snapshots.iter().map(|snapshot| snapshot.upload.index);
+        self.segments.keys().map(|segment| segment.last).chain(snapshots).max()
+    }
+
+    /// Returns the entries in `promised` that cannot be restored. A gap includes the entry of the snapshot after
+    /// it, which is missing even though its state can be restored.
+    pub(crate) fn gaps(&self, promised: RangeInclusive<u64>) -> Vec<RangeInclusive<u64>> {
+        let (mut gaps, mut next) = (Vec::new(), *promised.start());
+        for span in self.spans().iter().filter(|span| span.last >= *promised.start()) {
+            if span.first > *promised.start() {
+                gaps.push(next..=span.first);
+            }
+            next = span.last + 1;
+        }
+        gaps.extend(Some(next..=*promised.end()).filter(|rest| !rest.is_empty()));
+        gaps
+    }
+
+    /// Returns the newest snapshot that is not later than `time_us`. Later states need nothing before it.
+    pub(crate) fn base_for(&self, time_us: u64) -> Option<Upload> {
+        self.snapshots.iter().rfind(|it| it.time_us <= time_us).map(|it| it.upload)
     }
 
     pub(crate) fn bytes_of(&self, snapshot: &SnapshotName) -> u64 {
@@ -132,16 +126,31 @@ impl Catalog {
         segments.filter(move |(segment, _)| segment.last > index)
     }
 
-    /// Returns the objects that are needed only for states before the snapshot at `index`. Deleting them in
+    /// Returns the objects that are needed only for states before the snapshot `base`. Deleting them in
     /// this order never leaves a snapshot without its parts or its log.
-    pub(crate) fn before(&self, index: u64) -> Vec<Name> {
-        let snapshots =
-            self.snapshots.iter().chain(self.broken.keys()).filter(|it| it.upload.index < index);
-        let parts = self.parts.keys().filter(|(upload, _)| upload.index < index);
-        let segments = self.segments.keys().filter(|it| it.last <= index);
-        (snapshots.copied().map(Name::Snapshot))
+    pub(crate) fn before(&self, base: Upload) -> Vec<Name> {
+        let snapshots = self.snapshots.iter().chain(self.broken.keys());
+        let parts = self.parts.keys().filter(|(upload, _)| *upload < base);
+        // The entry of the snapshot stays, because the cluster may have to confirm it.
+        let segments = self.segments.keys().filter(|it| it.last < base.index);
+        (snapshots.filter(|it| it.upload < base).copied().map(Name::Snapshot))
             .chain(parts.map(|(upload, number)| Name::Part(*upload, *number)))
             .chain(segments.copied().map(Name::Segment))
             .collect()
     }
+}
+
+/// Returns the fewest segments that have the entries after `index`, up to the first gap, with their lengths.
+pub(crate) fn chain(
+    segments: &BTreeMap<SegmentName, u64>,
+    mut index: u64,
+) -> impl Iterator<Item = (SegmentName, u64)> {
+    let mut segments = segments.iter().peekable();
+    std::iter::from_fn(move || {
+        let next = index + 1;
+        let candidates = std::iter::from_fn(|| segments.next_if(|it| it.0.first <= next));
+        let (name, bytes) = candidates.max_by_key(|it| it.0.last).filter(|it| it.0.last >= next)?;
+        index = name.last;
+        Some((*name, *bytes))
+    })
 }

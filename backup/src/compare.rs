@@ -74,7 +74,7 @@ pub async fn compare<E: From<Error>>(
         ..ModuleLimits::default()
     };
     host.engine().check(candidate.code, &limits).map_err(|why| Error::NotActivated(why.detail))?;
-    let (cluster, summary) = (archive.cluster, Summary::default());
+    let (cluster, summary) = (archive.timeline.cluster, Summary::default());
     let mut comparison =
         Comparison { host, cluster, candidate, trial: None, refusal: None, summary };
     for (before, last) in archive.since(since_us).await? {

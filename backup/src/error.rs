@@ -5,6 +5,8 @@ use std::io;
 
 use quorate_core::state::Fault;
 
+const MISSING: &str = "it is missing";
+
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +19,15 @@ pub enum Error {
     /// The archive is sound, but does not have a time or an entry.
     #[error("{0}")]
     Incomplete(String),
+    /// The archive lacks entries that it has promised.
+    #[error("{0}")]
+    Lost(String),
+    /// The archive is encrypted, and no key fits.
+    #[error("{0}")]
+    Locked(String),
+    /// No timeline fits a request, or several do.
+    #[error("{0}")]
+    Ambiguous(String),
     /// No node gave the copier what it asked for.
     #[error("{0}")]
     Cluster(String),
@@ -31,6 +42,14 @@ pub enum Error {
 impl Error {
     pub(crate) fn damaged(object: impl Display, problem: impl Display) -> Self {
         Self::Damaged { object: object.to_string(), problem: problem.to_string() }
+    }
+
+    pub(crate) fn missing(object: impl Display) -> Self {
+        Self::damaged(object, MISSING)
+    }
+
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(self, Self::Damaged { problem, .. } if problem == MISSING)
     }
 
     pub(crate) fn store(action: &'static str, object: &str, error: io::Error) -> Self {

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
 use quorate_core::apply::{EntryResult, Skip, apply_skipping};
 use quorate_core::module::Manifest;
 use quorate_core::query;
-use quorate_core::snapshot::CHUNK_BYTES_MAX;
 use quorate_core::state::StateView;
 use quorate_raft::encoding::membership_of;
 use quorate_storage::log::EntryKind;
@@ -16,8 +16,12 @@ use quorate_storage::state::{ReceiveError, SnapshotReader};
 
 use crate::archive::Archive;
 use crate::error::{Error, Result};
+use crate::log_reader::LogReader;
 use crate::names::{Name, SegmentName, SnapshotName};
 use crate::scratch::{Host, Scratch};
+
+/// Each part of a snapshot has up to 17 MiB.
+const PARALLEL_PARTS: usize = 4;
 
 /// A part of the work, for a progress bar.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +32,7 @@ pub enum Stage {
     WritingSnapshot,
 }
 
-/// A state that moves forward through one span. Has one segment in memory.
+/// A state that moves forward through one span. Has a few objects in memory.
 #[derive(Debug)]
 pub struct Replay<'a> {
     archive: &'a Archive<'a>,
@@ -38,14 +42,14 @@ pub struct Replay<'a> {
     index: u64,
     /// The state had the cluster's hash at this entry. The hash covers all earlier entries.
     checked: u64,
-    /// The segments of the span that were not read yet.
-    segments: VecDeque<SegmentName>,
+    log: LogReader<'a>,
     current: Option<CurrentSegment>,
 }
 
 #[derive(Debug)]
 struct CurrentSegment {
     name: SegmentName,
+    last: u64,
     hash: Option<[u8; 32]>,
     /// The entries that are not applied yet.
     entries: VecDeque<CommittedEntry>,
@@ -93,11 +97,21 @@ impl<'a> Replay<'a> {
     /// for that.
     ///
     /// # Errors
-    /// If the archive lacks this state, or an object on the way to it is damaged.
+    /// If the archive lacks this state, or every way to it has a damaged object.
     pub async fn up_to(archive: &'a Archive<'a>, host: &'a dyn Host, index: u64) -> Result<Self> {
-        let mut replay = Self::open(archive, host, archive.snapshot_for(index)?).await?;
-        replay.run_to(index).await?;
-        Ok(replay)
+        let mut damage = Vec::new();
+        for snapshot in archive.snapshots_for(index)? {
+            match Self::open(archive, host, snapshot).await {
+                Ok(mut replay) => {
+                    damage.into_iter().for_each(|error| archive.pass_over(error));
+                    replay.run_to(index).await?;
+                    return Ok(replay);
+                }
+                Err(error @ Error::Damaged { .. }) => damage.push(error),
+                Err(error) => return Err(error),
+            }
+        }
+        Err(damage.swap_remove(0))
     }
 
     /// Makes a snapshot of the state, and then replays on to the next hash that a node has reported.
@@ -128,17 +142,10 @@ impl<'a> Replay<'a> {
         host: &'a dyn Host,
         snapshot: SnapshotName,
     ) -> Result<Self> {
-        let scratch = Scratch::new(host, archive.cluster)?;
+        let scratch = Scratch::new(host, archive.timeline.cluster)?;
         let index = snapshot.upload.index;
-        let mut end = index;
-        let segments = archive.catalog.segments_after(index).map_while(|(segment, _)| {
-            let follows = segment.first <= end + 1;
-            end = end.max(segment.last);
-            follows.then_some(segment)
-        });
-        let segments = segments.collect();
-        let replay =
-            Self { archive, host, scratch, index, checked: index, segments, current: None };
+        let log = LogReader::after(archive, index);
+        let replay = Self { archive, host, scratch, index, checked: index, log, current: None };
         replay.install(snapshot).await?;
         Ok(replay)
     }
@@ -150,13 +157,16 @@ impl<'a> Replay<'a> {
             error => archive.damaged(name, error),
         };
         let mut receiver = scratch.state.receive().await?;
-        for number in 0..snapshot.parts {
+        let names = (0..snapshot.parts).map(|number| Name::Part(snapshot.upload, number));
+        let mut parts = futures::stream::iter(names)
+            .map(|name| async move { (name, archive.read(name).await) })
+            .buffered(PARALLEL_PARTS)
+            .zip(futures::stream::iter(0..));
+        while let Some(((name, part), number)) = parts.next().await {
             host.show_progress(Stage::ReadingSnapshot, number, snapshot.parts);
-            let name = Name::Part(snapshot.upload, number);
-            let part = archive.read(name).await?;
-            for chunk in part.chunks(CHUNK_BYTES_MAX) {
-                let accepted = receiver.accept(receiver.next_chunk(), part.slice_ref(chunk)).await;
-                accepted.map_err(|error| refused(name, error))?;
+            for frame in part?.frames {
+                let accepted = receiver.accept(receiver.next_chunk(), archive.open(name, &frame)?);
+                accepted.await.map_err(|error| refused(name, error))?;
             }
         }
         host.show_progress(Stage::InstallingSnapshot, 0, 0);
@@ -179,9 +189,9 @@ impl<'a> Replay<'a> {
         let began = self.index;
         while self.index < last {
             let Some(mut current) = self.current.take() else {
-                let name = self.segments.pop_front();
-                let ended = || Error::Incomplete(format!("the archive lacks entry {last}"));
-                self.read(name.ok_or_else(ended)?).await?;
+                if !self.read().await? {
+                    return Err(Error::Incomplete(format!("the archive lacks entry {last}")).into());
+                }
                 continue;
             };
             while self.index < last
@@ -215,14 +225,15 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Reads a segment. Checks it even if other segments had all its entries.
-    async fn read(&mut self, name: SegmentName) -> Result<()> {
-        let segment = self.archive.segment(name).await?;
-        let mut entries = VecDeque::from(segment.entries);
-        entries.retain(|it| it.entry.position.index > self.index);
-        self.current =
-            (!entries.is_empty()).then_some(CurrentSegment { name, hash: segment.hash, entries });
-        Ok(())
+    /// Reads the next entries. Returns false at the end of the span.
+    async fn read(&mut self) -> Result<bool> {
+        self.current = self.log.next().await?.map(|(name, segment)| CurrentSegment {
+            name,
+            last: segment.last(),
+            hash: segment.hash,
+            entries: segment.entries.into(),
+        });
+        Ok(self.current.is_some())
     }
 
     async fn apply<E: From<Error>>(
@@ -250,13 +261,9 @@ impl<'a> Replay<'a> {
         Ok(scratch.state.wait_for_capacity().await.map_err(Error::Fault)?)
     }
 
-    /// Reads the remaining segments that begin with an applied entry. Returns the last entry with a checked hash.
-    pub(crate) async fn check_rest(mut self) -> Result<u64> {
-        let index = self.index;
+    /// Returns the last entry with a checked hash.
+    pub(crate) async fn finish(mut self) -> Result<u64> {
         self.check_hash().await?;
-        for name in self.segments.iter().take_while(|name| name.first <= index) {
-            self.archive.segment(*name).await?;
-        }
         Ok(self.checked)
     }
 
@@ -264,12 +271,10 @@ impl<'a> Replay<'a> {
     async fn check_hash(&mut self) -> Result<bool> {
         let index = self.index;
         while self.checked < index {
-            match self.current.as_ref().map(|current| current.name.last) {
-                Some(last) => self.run_to(last).await?,
-                None => match self.segments.pop_front() {
-                    Some(name) => self.read(name).await?,
-                    None => return Ok(false),
-                },
+            if let Some(last) = self.current.as_ref().map(|current| current.last) {
+                self.run_to(last).await?;
+            } else if !self.read().await? {
+                return Ok(false);
             }
         }
         Ok(true)

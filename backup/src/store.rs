@@ -12,7 +12,11 @@ use bytes::Bytes;
 pub use directory::Directory;
 pub use s3::S3Bucket;
 
-/// Twice the largest object that a copier writes.
+use crate::error::{Error, Result};
+
+/// Requests for small objects that run at the same time.
+pub(crate) const PARALLEL_REQUESTS: usize = 16;
+/// About twice the largest object that a copier writes.
 const OBJECT_BYTES_MAX: u64 = 32 << 20;
 
 /// Objects by their paths, whose parts are separated by `/`.
@@ -28,6 +32,14 @@ pub trait Store: fmt::Debug {
 
     /// Calls `visit` with the path and the length of each object, in any order.
     async fn list(&self, visit: &mut dyn for<'p> FnMut(&'p str, u64)) -> io::Result<()>;
+}
+
+pub(crate) async fn get(store: &dyn Store, path: &str) -> Result<Option<Bytes>> {
+    store.get(path).await.map_err(|error| Error::store("read", path, error))
+}
+
+pub(crate) async fn put(store: &dyn Store, path: &str, bytes: Bytes) -> Result<()> {
+    store.put(path, bytes).await.map_err(|error| Error::store("write", path, error))
 }
 
 fn check_length(bytes: u64) -> io::Result<()> {

@@ -150,8 +150,18 @@ groups:
           summary: The archive lacks recent commands. `journalctl -u quorate-backup` has the reason.
 
       - alert: QuorateBackupGap
-        expr: quorate_backup_gaps > quorate_backup_gaps offset 1h
+        expr: quorate_backup_gaps > 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: The nodes purged entries before the backup had them. Raise `log-keep`.
+          summary: The archive lacks entries. `quorate backup list` shows them, and `quorate backup accept` ends the alert.
+
+      # If an archive is emptied while no backup runs, its record is gone too, and only Prometheus remembers.
+      - alert: QuorateBackupShrunk
+        expr: >-
+          quorate_backup_oldest_time_seconds > min_over_time(quorate_backup_oldest_time_seconds[14d])
+          and time() - quorate_backup_oldest_time_seconds < min_over_time(quorate_backup_keep_seconds[14d]) - 600
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The archive has lost its oldest states before their retention was over.

@@ -241,20 +241,47 @@ tests:
           - {labels: '{alertname="QuorateBackupBehind", job="backup-quorate", instance="b"}', value: 1}
           - {labels: '{alertname="QuorateBackupBehind", job="backup-quorate", instance="c"}', value: 1}
 
-  - name: a new gap in the archive is reported for an hour
+  - name: a backup returns with a gap after five hours, and an operator accepts it
     interval: 1m
     input_series:
-      - {series: 'quorate_backup_gaps{job="backup-quorate", instance="a"}', values: 1x70 2x80}
+      - {series: 'quorate_backup_gaps{job="backup-quorate", instance="a"}', values: 0x60 stale _x300 1x120 0x30}
     promql_expr_test:
       - expr: *firing
-        eval_time: 65m
+        eval_time: 1h
         exp_samples: []
       - expr: *firing
-        eval_time: 75m
+        eval_time: 7h50m
         exp_samples:
           - {labels: '{alertname="QuorateBackupGap", job="backup-quorate", instance="a"}', value: 1}
       - expr: *firing
-        eval_time: 140m
+        eval_time: 8h20m
+        exp_samples: []
+
+  - name: one archive is emptied during an outage, one expires, one is young, and one gets a longer retention
+    interval: 5m
+    input_series:
+      - {series: 'quorate_backup_oldest_time_seconds{job="backup-quorate", instance="a"}', values: 0x12 stale _x36 15000x12}
+      - {series: 'quorate_backup_keep_seconds{job="backup-quorate", instance="a"}', values: 86400x12 stale _x36 86400x12}
+      - {series: 'quorate_backup_oldest_time_seconds{job="backup-quorate", instance="b"}', values: -3600+300x62}
+      - {series: 'quorate_backup_keep_seconds{job="backup-quorate", instance="b"}', values: 3600x62}
+      - {series: 'quorate_backup_oldest_time_seconds{job="backup-quorate", instance="c"}', values: 0x62}
+      - {series: 'quorate_backup_keep_seconds{job="backup-quorate", instance="c"}', values: 86400x62}
+      - {series: 'quorate_backup_oldest_time_seconds{job="backup-quorate", instance="d"}', values: -3600+300x30 5400x31}
+      - {series: 'quorate_backup_keep_seconds{job="backup-quorate", instance="d"}', values: 3600x30 86400x31}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5h
+        exp_samples:
+          - {labels: '{alertname="QuorateBackupShrunk", job="backup-quorate", instance="a"}', value: 1}
+
+  - name: a cluster is idle for more than a day, and its backup takes the daily snapshot
+    interval: 5m
+    input_series:
+      - {series: 'quorate_snapshots_exported_total{job="quorate", instance="a"}', values: 1x287 2x72}
+      - {series: 'quorate_backup_age_seconds{job="backup-quorate", instance="a"}', values: 3x360}
+    promql_expr_test:
+      - expr: max_over_time(ALERTS[29h])
+        eval_time: 29h
         exp_samples: []
 
   - name: one node has no keys for users, one keeps its old keys, and one has had a short failure

@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -60,6 +60,8 @@ impl Store for Directory {
         let write = move || {
             // If the disk of the archive is gone, do not begin another archive below its mount point.
             let mut file = NamedTempFile::new_in(root.join(INCOMING))?;
+            // The service must be able to read what root has written. Other users cannot give a file away.
+            let _ = fchown(&file, Some(fs::metadata(&root)?.uid()), None);
             file.write_all(&bytes)?;
             file.as_file().sync_all()?;
             let directory = path.parent().unwrap_or(&root);

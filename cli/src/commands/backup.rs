@@ -1,12 +1,14 @@
 //! `quorate backup` and its subcommands.
 
+mod accept;
 mod compare;
 mod extract;
 mod history;
 mod list;
-mod location;
+pub(crate) mod location;
 pub(crate) mod nodes;
 mod replay;
+mod restore;
 mod run;
 mod verify;
 
@@ -31,9 +33,15 @@ pub(crate) enum BackupCommand {
     /// Write the data of any time or entry to a snapshot
     #[command(after_help = extract::HELP)]
     Extract(extract::BackupExtractArgs),
+    /// Begin a new cluster with the data of any time or entry
+    #[command(after_help = restore::HELP)]
+    Restore(restore::BackupRestoreArgs),
     /// Prove that an archive can be restored
     #[command(after_help = verify::HELP)]
     Verify(verify::BackupVerifyArgs),
+    /// Stop the alarms for the gaps that an archive has; asks first
+    #[command(after_help = accept::HELP)]
+    Accept(location::ArchiveArgs),
     /// Show who changed a key, when, and with which command
     #[command(after_help = history::HELP)]
     History(history::BackupHistoryArgs),
@@ -50,6 +58,8 @@ pub(crate) fn run(command: &BackupCommand, options: &GlobalArgs) -> Result {
         }
         BackupCommand::List(args) => online(list::run(args, options), options),
         BackupCommand::Extract(args) => on_module_thread(|| extract::run(args, options), options),
+        BackupCommand::Restore(args) => on_module_thread(|| restore::run(args, options), options),
+        BackupCommand::Accept(args) => online(accept::run(args, options), options),
         BackupCommand::Verify(args) => on_module_thread(|| verify::run(args, options), options),
         BackupCommand::History(args) => on_module_thread(|| history::run(args, options), options),
         BackupCommand::Compare(args) => on_module_thread(|| compare::run(args, options), options),
@@ -64,6 +74,13 @@ impl From<Error> for CliError {
             Error::Damaged { .. } => refused(Slug::ArchiveDamaged)
                 .hint("`quorate explain archive-damaged` says what can be saved"),
             Error::Incomplete(_) => refused(Slug::ArchiveIncomplete),
+            Error::Lost(_) => refused(Slug::ArchiveIncomplete).hint(
+                "`quorate backup list` shows all gaps; after `quorate backup accept`, only new ones fail",
+            ),
+            Error::Locked(text) => Self::input(text)
+                .hint("name the private key with --key; `quorate backup verify --no-replay` needs none"),
+            Error::Ambiguous(text) => Self::input(text)
+                .hint("choose one with --cluster; `quorate backup list` shows their times"),
             Error::Cluster(_) => refused(Slug::Unreachable).with_exit(Exit::UNREACHABLE),
             Error::NotActivated(_) => {
                 refused(Slug::ModuleRejected).with_exit(Exit::MODULE_REJECTED)

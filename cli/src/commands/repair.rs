@@ -9,7 +9,6 @@ use clap::Subcommand;
 use self::skip::RepairSkipArgs;
 use crate::client::online;
 use crate::error::Result;
-use crate::local_node::config::ConfigSourceArgs;
 use crate::options::GlobalArgs;
 
 #[derive(Debug, Subcommand)]
@@ -19,7 +18,7 @@ pub(crate) enum RepairCommand {
     Skip(RepairSkipArgs),
     /// Begin a new cluster with this node, if most nodes are lost for good; asks first
     #[command(after_help = quorum::HELP)]
-    Quorum(ConfigSourceArgs),
+    Quorum(quorum::RepairQuorumArgs),
     /// Give the space of deleted data back to the disk
     #[command(after_help = compact::HELP)]
     Compact(compact::RepairCompactArgs),

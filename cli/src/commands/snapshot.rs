@@ -1,7 +1,7 @@
 //! `quorate snapshot` and its subcommands.
 
 mod inspect;
-mod restore;
+pub(crate) mod restore;
 pub(crate) mod save;
 
 use clap::Subcommand;

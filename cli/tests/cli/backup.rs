@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output};
 use std::time::Instant;
 
+use age::secrecy::ExposeSecret as _;
 use quorate_tests::tally::Tally;
 use quorate_tests::{DEADLINE, free_ports};
 use serde_json::{Value, json};
@@ -57,9 +58,14 @@ impl Drop for Run {
 
 impl Run {
     fn start(endpoint: &str, archive: &str) -> Self {
-        let metrics = format!("127.0.0.1:{}", free_ports());
         let mut run = Command::new(QUORATE);
-        run.args(["backup", "run", "--to", archive, "--interval", "100ms"]);
+        run.args(["backup", "run", "--to", archive]);
+        Self::spawn(run, endpoint)
+    }
+
+    fn spawn(mut run: Command, endpoint: &str) -> Self {
+        let metrics = format!("127.0.0.1:{}", free_ports());
+        run.args(["--interval", "100ms"]);
         run.args(["--metrics", &metrics, "--endpoints", endpoint]);
         Self { child: run.spawn().unwrap(), metrics }
     }
@@ -136,9 +142,77 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
 
     let mut copy = Command::new("cp");
     assert!(copy.args(["-r", &format!("{RELEASED}/."), archive]).status().unwrap().success());
-    assert_fails(&quorate(&["backup", "verify", "--from", archive]), 2, "several clusters");
-    let verified = backup(archive, &["verify", "--cluster", &cluster.as_str().unwrap()[..8]]);
-    assert_eq!(verified[0]["hash-checked-index"], verified[0]["last-index"]);
+    let verified = backup(archive, &["verify", "--all", "--max-age", "1h"]).remove(0);
+    assert_eq!(verified["cluster-id"], cluster);
+    assert_eq!(verified["hash-checked-index"], verified["last-index"]);
+    let old = ["backup", "verify", "--from", archive, "--cluster", "2a0e", "--max-age", "1h"];
+    assert_fails(&quorate(&old), 1, "the archive ends at");
+}
+
+#[test]
+fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
+    let folder = tempfile::tempdir().unwrap();
+    let (dev, key) = (start_tally(folder.path()), age::pq::Identity::generate());
+    fs::write(folder.path().join("key"), key.to_string().expose_secret()).unwrap();
+    let at_home = |arguments: &[&str]| {
+        let mut command = Command::new(QUORATE);
+        command.arg("backup").args(arguments).current_dir(&folder).env("HOME", folder.path());
+        command.env("QUORATE_ARCHIVE", "~/archive").env("QUORATE_NODE__DATA_DIR", "restored");
+        command
+    };
+    let public = key.to_public().to_string();
+    let run = Run::spawn(at_home(&["run", "--encrypt-to", &public]), &dev.endpoint);
+    run.wait_until_at_least("last_index", 1.0);
+    let index = dev.json(&["call", "--hex", "61"])["commit-index"].clone();
+    let later = dev.json(&["call", "--hex", "61"])["commit-index"].clone();
+    run.wait_until_at_least("last_index", later.as_str().unwrap().parse().unwrap());
+    assert_eq!(run.metric("keep_seconds"), Some(30.0 * 86_400.0));
+    assert!(folder.path().join("archive/record").exists() && !folder.path().join("~").exists());
+
+    let output = |arguments: &[&str]| at_home(arguments).args(["-o", "json"]).output().unwrap();
+    assert!(output(&["verify", "--no-replay"]).status.success());
+    assert_fails(&output(&["restore"]), 2, "is encrypted");
+    let time = lines(&output(&["history", "-", "aa", "--key", "key"]))[0]["time"].clone();
+    let restored = output(&["restore", "--key", "key", "--at", time.as_str().unwrap()]);
+    assert_eq!(lines(&restored)[0]["index"], index, "{restored:?}");
+    assert_fails(&output(&["restore", "--key", "key"]), 1, "not empty");
+}
+
+#[test]
+fn default_of_keep_leaves_a_recorded_retention() {
+    let folder = tempfile::tempdir().unwrap();
+    let (dev, archive) = (start_tally(folder.path()), folder.path().join("archive"));
+    for (options, days) in
+        [(&["--keep", "365d"][..], 365.0), (&[], 365.0), (&["--keep", "30d"], 30.0)]
+    {
+        let mut run = Command::new(QUORATE);
+        run.args(["backup", "run", "--to"]).arg(&archive).args(options);
+        let run = Run::spawn(run, &dev.endpoint);
+        run.wait_until_at_least("last_index", 1.0);
+        assert_eq!(run.metric("keep_seconds"), Some(days * 86_400.0));
+    }
+}
+
+#[test]
+fn gap_fails_verify_until_it_is_accepted() {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = folder.path().to_str().unwrap();
+    assert!(
+        Command::new("cp")
+            .args(["-r", &format!("{RELEASED}/."), archive])
+            .status()
+            .unwrap()
+            .success()
+    );
+    fs::create_dir(folder.path().join("incoming")).unwrap();
+    let log = folder.path().join("2a0e81d355c34d6fc61a9ac021887333/log");
+    fs::remove_file(log.join("00000000000000000011-00000000000000000013-1798290568015399"))
+        .unwrap();
+    assert_fails(&quorate(&["backup", "verify", "--from", archive]), 1, "entries 11 to 13");
+    assert_fails(&quorate(&["backup", "accept", "--from", archive]), 2, "must be confirmed");
+    assert_eq!(backup(archive, &["accept", "--yes"])[0]["accepted"], 1);
+    assert_eq!(backup(archive, &["verify", "--all"])[0]["gaps"], 1);
+    assert_eq!(backup(archive, &["list"])[0]["gaps"][0]["accepted"], true);
 }
 
 #[test]
@@ -209,6 +283,9 @@ fn mistakes_are_refused_with_their_cause() {
         (&["list", "--from", "gs://bucket"], 2, "an archive is a directory"),
         (&["list", "--from", RELEASED, "--cluster", "xyz"], 2, "no cluster xyz"),
         (&["run", "--to", empty, "--keep", "1m"], 2, "at least 1h"),
+        (&["run", "--to", empty, "--encrypt-to", "age1x"], 2, "a public key"),
+        (&["run", "--to", "~nobody/archive"], 2, "home directory"),
+        (&["verify", "--from", RELEASED, "--key", "Cargo.toml"], 2, "not a private key"),
         (&["extract", "--from", RELEASED, "--entry", "9999", &file], 1, "lacks the state at entry"),
         (&["extract", "--from", RELEASED, "--at", "2001-01-01T00:00:00Z", &file], 1, "it has"),
         (&["extract", "--from", RELEASED, "--at", "2001-01-01 00:00:00", &file], 2, "zone"),

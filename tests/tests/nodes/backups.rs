@@ -1,6 +1,8 @@
 //! Continuous backups of a cluster, and replays of their archives.
 
 mod fixture;
+mod histories;
+mod month;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use bytes::Bytes;
 use futures::future::join;
 use quorate_backup::compare::{Candidate, Difference, Summary, compare};
 use quorate_backup::history::{Change, history};
-use quorate_backup::{Cause, Error, Replay, verify};
+use quorate_backup::{Cause, Error, Keys, Point, Replay, Scope, verify};
 use quorate_core::apply::{Skip, SkipScope};
 use quorate_core::entry::{KeyedCommandHeader, Operation};
 use quorate_core::{query, stored_modules};
@@ -21,9 +23,9 @@ use quorate_tests::tally::Tally;
 use quorate_tests::till::till;
 use tokio::time::sleep;
 
-use self::fixture::Backup;
+use self::fixture::{Backup, key_pair};
 use crate::memory::steps::{StepModule, step_module};
-use crate::memory::{Cluster, limits, wait_until};
+use crate::memory::{Cluster, Host, limits, wait_until};
 
 /// Starts a cluster with `module`, and takes the first snapshot of its backup.
 async fn start_with(module: Vec<u8>, log_keep_bytes: u64) -> (Cluster, Backup) {
@@ -45,14 +47,20 @@ async fn start() -> (Cluster, Backup) {
 
 /// Returns the index of the entry.
 async fn propose(cluster: &Cluster, operation: Operation) -> u64 {
-    let host = &cluster.hosts[&cluster.leader().await];
+    propose_at(&cluster.hosts[&cluster.leader().await], operation).await
+}
+
+async fn propose_at(host: &Host, operation: Operation) -> u64 {
     let applied = host.group.consensus().propose_operations(host.driver.wall_us(), vec![operation]);
     applied.await.unwrap().index
 }
 
 /// Sends a command of the client `shop`, and returns the index of its entry.
 pub(crate) async fn call(cluster: &Cluster, payload: &[u8]) -> u64 {
-    let host = &cluster.hosts[&cluster.leader().await];
+    call_at(&cluster.hosts[&cluster.leader().await], payload).await
+}
+
+async fn call_at(host: &Host, payload: &[u8]) -> u64 {
     let module = query::active_module(&*host.group.state().view()).unwrap().unwrap().hash;
     let header = KeyedCommandHeader {
         key: host.driver.random(),
@@ -62,7 +70,7 @@ pub(crate) async fn call(cluster: &Cluster, payload: &[u8]) -> u64 {
         session: None,
         client: "shop".to_owned(),
     };
-    propose(cluster, Operation::KeyedCommand { header, payload: payload.to_vec() }).await
+    propose_at(host, Operation::KeyedCommand { header, payload: payload.to_vec() }).await
 }
 
 /// Returns the index of the activation, after the migration has ended.
@@ -90,7 +98,9 @@ async fn changes(backup: &Backup, key: &[u8]) -> Vec<Change> {
         changes.push(change);
         Ok::<(), Error>(())
     };
-    history(&backup.archive().await, backup, &[key.to_vec()], 0, show).await.unwrap();
+    history(&backup.reader().await.current().unwrap(), backup, &[key.to_vec()], 0, show)
+        .await
+        .unwrap();
     changes
 }
 
@@ -101,7 +111,8 @@ async fn differences(backup: &Backup, module: &Tally) -> Result<(Summary, Vec<Di
         Ok::<(), Error>(())
     };
     let candidate = Candidate { code: &code, argument: &[] };
-    let summary = compare(&backup.archive().await, backup, candidate, 0, show).await?;
+    let summary =
+        compare(&backup.reader().await.current().unwrap(), backup, candidate, 0, show).await?;
     Ok((summary, found))
 }
 
@@ -117,7 +128,7 @@ async fn every_entry_can_be_extracted_after_leader_changes_and_a_deployment() {
     cluster.make_leader(old).await;
     let last = call_and_copy(&cluster, &backup).await;
 
-    let span = backup.archive().await.newest().unwrap();
+    let span = backup.newest().await;
     assert!(span.last >= last && span.snapshots == 1, "{span:?}");
     for index in span.first..=span.last {
         backup.check(&cluster, index).await;
@@ -133,35 +144,43 @@ async fn time_selects_the_last_entry_before_it() {
         sleep(Duration::from_secs(1)).await;
     }
     backup.copy(&cluster, 3).await;
-    let (archive, second) =
-        (backup.archive().await, changes(&backup, b"aa").await.remove(1).origin);
-    assert_eq!(archive.entry_at(second.time_us).await.unwrap(), second.index);
-    assert_eq!(archive.entry_at(second.time_us - 1).await.unwrap(), second.index - 1);
+    let (reader, second) = (backup.reader().await, changes(&backup, b"aa").await.remove(1).origin);
+    let archive = reader.current().unwrap();
+    let entry_at = async |time_us| archive.entry_at(&(time_us..=time_us)).await;
+    assert_eq!(entry_at(second.time_us).await.unwrap(), second.index);
+    assert_eq!(entry_at(second.time_us - 1).await.unwrap(), second.index - 1);
     let span = archive.newest().unwrap();
-    for outside in [span.from_us - 1, span.to_us + 1] {
-        assert!(matches!(archive.entry_at(outside).await, Err(Error::Incomplete(_))));
+    assert_eq!(entry_at(span.from_us).await.unwrap(), span.first);
+    assert_eq!(entry_at(span.to_us + 1).await.unwrap(), span.last, "the cluster was idle then");
+    for outside in [span.from_us - 1, backup.driver.wall_us() + 1] {
+        assert!(matches!(entry_at(outside).await, Err(Error::Incomplete(_))));
     }
+    let mut found = Vec::new();
+    let show = |change: Change| {
+        found.push(change.origin.index);
+        Ok::<(), Error>(())
+    };
+    history(&archive, &backup, &[b"aa".to_vec()], second.time_us, show).await.unwrap();
+    assert_eq!((found.len(), found[0]), (2, second.index));
 }
 
 #[tokio::test(start_paused = true)]
 async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
     let (cluster, mut backup) = start().await;
-    backup.policy.keep = Duration::from_secs(20);
+    let keep = Duration::from_secs(20);
+    backup.policy.keep = Some(keep);
     let mut previous = call_and_copy(&cluster, &backup).await;
     for moment in 0.. {
         // Each round has a segment, a snapshot, and objects to delete.
-        sleep(backup.policy.keep).await;
+        sleep(keep).await;
         let index = call(&cluster, b"a").await;
         backup.store.moments_left.set(Some(moment));
         backup.copy(&cluster, 5).await;
         let was_killed = backup.store.moments_left.take() == Some(0);
-        verify(&backup.archive().await, &backup, true).await.unwrap();
+        backup.verify(true).await.unwrap();
         backup.copy(&cluster, 5).await;
-        let span = backup.archive().await.newest().unwrap();
-        assert!(
-            span.to_us - span.from_us >= backup.policy.keep.as_micros() as u64,
-            "{moment}: {span:?}"
-        );
+        let span = backup.newest().await;
+        assert!(span.to_us - span.from_us >= keep.as_micros() as u64, "{moment}: {span:?}");
         assert!(span.snapshots <= 3, "{moment}: {span:?}");
         backup.check(&cluster, span.first.max(previous)).await;
         backup.check(&cluster, index).await;
@@ -177,16 +196,18 @@ async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
 async fn clock_that_jumps_ahead_deletes_nothing() {
     let (cluster, mut backup) = start().await;
     backup.policy.log_bytes_max = 0;
-    call(&cluster, &[b'x'; 20_000]).await;
+    // Random bytes, because the size counts after compression.
+    call(&cluster, &backup.driver.random::<20_000>()).await;
     backup.copy(&cluster, 5).await;
-    let before = backup.archive().await.newest().unwrap();
+    let before = backup.newest().await;
     assert_eq!(before.snapshots, 2);
     backup.driver.shift_wall_clock(1000 * 3_600_000_000);
     backup.copy(&cluster, 5).await;
-    assert_eq!(backup.archive().await.newest().unwrap().first, before.first);
+    assert_eq!(backup.newest().await.first, before.first);
 
     backup.policy.snapshots_max = 1;
     backup.copy(&cluster, 5).await;
+    backup.verify(true).await.unwrap();
     assert_eq!(backup.store.paths("/snapshots/").len(), 2);
 }
 
@@ -211,19 +232,155 @@ async fn age_grows_only_while_commands_may_be_missing() {
         assert!(age() > 2 * STEP);
     };
     join(backup.copy(&cluster, 11 * STEP.as_secs()), outage).await;
-    verify(&backup.archive().await, &backup, true).await.unwrap();
+    backup.verify(true).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn emptied_archive_gets_a_new_snapshot() {
+async fn emptied_archive_gets_a_new_snapshot_and_shows_the_loss_until_it_is_accepted() {
     let (cluster, backup) = start().await;
+    let lost = call_and_copy(&cluster, &backup).await;
     let mistake = async {
         sleep(Duration::from_secs(2)).await;
+        let index = call(&cluster, b"a").await;
         backup.store.objects.borrow_mut().clear();
-        call(&cluster, b"a").await
+        index
     };
     let ((), index) = join(backup.copy(&cluster, 10), mistake).await;
     backup.check(&cluster, index).await;
+
+    // A new process knows the loss from the record.
+    backup.copy(&cluster, 3).await;
+    let losses = backup.status.borrow().losses.clone();
+    assert!(matches!(&*losses, [loss] if (loss.first..=loss.last).contains(&lost)), "{losses:?}");
+    assert!(matches!(backup.verify(false).await, Err(Error::Lost(_))));
+    backup.reader().await.accept_losses().await.unwrap();
+    backup.copy(&cluster, 3).await;
+    assert_eq!(backup.status.borrow().losses, []);
+    backup.verify(true).await.unwrap();
+}
+
+/// Moves the clocks of the nodes and of the backup.
+async fn pass_hours(cluster: &Cluster, backup: &Backup, hours: i64) {
+    for driver in cluster.hosts.values().map(|host| &host.driver).chain([&backup.driver]) {
+        driver.shift_wall_clock(hours * 3_600_000_000);
+    }
+    sleep(Duration::from_secs(if hours < 24 { 2 } else { 70 })).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn copier_without_options_keeps_the_retention_and_the_key_of_the_archive() {
+    let (cluster, mut backup) = start().await;
+    let (recipient, keys) = key_pair();
+    backup.policy.keep = Some(Duration::from_secs(365 * 24 * 3600));
+    backup.policy.recipients = vec![recipient];
+    let old = call_and_copy(&cluster, &backup).await;
+    (backup.policy.keep, backup.policy.recipients) = (None, Vec::new());
+    for _ in 0..3 {
+        pass_hours(&cluster, &backup, 40 * 24).await;
+        call_and_copy(&cluster, &backup).await;
+    }
+    assert!(matches!(backup.restore(Point::Newest).await, Err(Error::Locked(_))));
+    backup.keys = keys;
+    backup.check(&cluster, old).await;
+
+    // Without a record, the retention may have been any.
+    backup.store.objects.borrow_mut().remove("record");
+    assert!(matches!(backup.verify(false).await, Err(Error::Damaged { .. })));
+    backup.copy(&cluster, 10).await;
+    backup.check(&cluster, old).await;
+
+    backup.policy.keep = Some(Duration::from_secs(3600));
+    backup.copy(&cluster, 10).await;
+    assert!(matches!(backup.extract(old).await, Err(Error::Incomplete(_))));
+    backup.verify(true).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_cluster_gets_a_daily_snapshot_and_stays_fresh() {
+    let (cluster, mut backup) = start().await;
+    backup.policy.keep = Some(Duration::from_secs(30 * 24 * 3600));
+    for snapshots in [1, 2, 2, 3] {
+        pass_hours(&cluster, &backup, 13).await;
+        backup.copy(&cluster, 3).await;
+        assert_eq!(backup.newest().await.snapshots, snapshots);
+    }
+    let verified = backup.verify(true).await.unwrap();
+    assert!(backup.driver.wall_us() - verified.complete_us < 10_000_000, "{verified:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn encrypted_segments_are_checked_and_merged_without_the_key() {
+    let (cluster, mut backup) = start().await;
+    let (recipient, keys) = key_pair();
+    backup.policy.keep = Some(Duration::from_secs(24 * 3600));
+    backup.policy.recipients = vec![recipient];
+    let secret: [u8; 16] = backup.driver.random();
+    let mut indexes = vec![call(&cluster, &secret).await];
+    for _ in 0..5 {
+        indexes.push(call_and_copy(&cluster, &backup).await);
+    }
+    // Release 0.1.2 wrote one of them.
+    let small = backup.store.paths("/log/");
+    let old = &small[1];
+    let plain = Backup::plain_segment(&cluster, old).await.encode();
+    backup.store.objects.borrow_mut().insert(old.clone(), plain.into());
+    let has_secret = |backup: &Backup| {
+        backup.store.objects.borrow().values().any(|it| it.windows(16).any(|it| it == secret))
+    };
+    assert!(has_secret(&backup));
+
+    pass_hours(&cluster, &backup, 1).await;
+    indexes.push(call(&cluster, b"a").await);
+    let stale = quorate_backup::Reader::open(&backup.store, keys.clone(), "").await.unwrap();
+    backup.copy(&cluster, 20).await;
+    assert!(backup.store.paths("/log/").iter().all(|path| !small.contains(path)));
+    assert!(!has_secret(&backup));
+    let checksums = Scope { is_all: true, replays: false };
+    verify(&backup.reader().await, &backup, checksums).await.unwrap();
+    // A reader that has listed the small segments finds the large one.
+    verify(&stale, &backup, Scope { is_all: true, replays: true }).await.unwrap();
+    drop(stale);
+
+    for wrong in [Keys::default(), key_pair().1] {
+        backup.keys = wrong;
+        assert!(matches!(backup.verify(false).await, Err(Error::Locked(_))));
+    }
+    backup.keys = keys;
+    for index in indexes {
+        backup.check(&cluster, index).await;
+    }
+    flip_bit(&backup, &backup.store.paths("/log/")[0]);
+    let verified = verify(&backup.reader().await, &backup, checksums).await;
+    assert!(matches!(verified, Err(Error::Damaged { .. })), "{verified:?}");
+}
+
+fn flip_bit(backup: &Backup, path: &str) {
+    let mut objects = backup.store.objects.borrow_mut();
+    let mut bytes = objects[path].to_vec();
+    bytes[70] ^= 1;
+    objects.insert(path.to_owned(), bytes.into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn damaged_objects_are_passed_over_if_others_have_their_data() {
+    let (cluster, mut backup) = start().await;
+    backup.policy.keep = Some(Duration::from_secs(48 * 3600));
+    call_and_copy(&cluster, &backup).await;
+    pass_hours(&cluster, &backup, 25).await;
+    let last = call_and_copy(&cluster, &backup).await;
+    let (parts, segments) = (backup.store.paths("-000000"), backup.store.paths("/log/"));
+    let parts: Vec<_> = parts.iter().filter(|path| path.ends_with("-000000")).collect();
+    // The second segment is the merged one, whose sources are still there.
+    assert_eq!(segments[0].split('-').next(), segments[1].split('-').next());
+    assert_eq!(parts.len(), 2);
+    for path in [parts[1], &segments[1]] {
+        flip_bit(&backup, path);
+        backup.check(&cluster, last).await;
+        assert!(matches!(backup.verify(true).await, Err(Error::Damaged { .. })));
+    }
+    // The copier does not delete the sources of a damaged segment.
+    backup.copy(&cluster, 10).await;
+    backup.check(&cluster, last).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -240,7 +397,7 @@ async fn two_copiers_do_no_harm() {
         }
     };
     join(join(backup.copy(&cluster, 9), second), load).await;
-    verify(&backup.archive().await, &backup, true).await.unwrap();
+    backup.verify(true).await.unwrap();
     assert_eq!(changes(&backup, b"aa").await.len(), 20);
 }
 
@@ -259,8 +416,9 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         bytes[70] ^= 1;
         Some(Bytes::from(bytes))
     };
+    let plain = Backup::plain_segment(&cluster, segment).await;
     let changed = |change: fn(&mut Segment)| {
-        let mut changed = Segment::decode(&sound[segment]).unwrap();
+        let mut changed = plain.clone();
         change(&mut changed);
         Some(Bytes::from(changed.encode()))
     };
@@ -268,15 +426,19 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         let skips = &mut segment.entries.last_mut().unwrap().skips;
         skips.push(Skip { position: 0, scope: SkipScope::Operation });
     };
-    let copy = format!("{segment}1");
     for (path, content, problem) in [
         (segment, flipped(segment), "checksum"),
         (segment, Some(sound[segment].slice(..50)), "checksum"),
         (segment, None, "missing"),
-        (segment, Some(sound[&segments[0]].clone()), "has the entries"),
+        (segment, Some(sound[&segments[0]].clone()), "was written as"),
+        (
+            segment,
+            changed(|segment| segment.entries.iter_mut().for_each(|it| it.entry.position.index += 9)),
+            "has the entries",
+        ),
         (segment, changed(skip), "other data"),
-        (&copy, changed(|segment| segment.cluster = [7; 16]), "belongs to cluster 0707"),
-        (part, flipped(part), "damaged"),
+        (segment, changed(|segment| segment.cluster = [7; 16]), "belongs to cluster 0707"),
+        (part, flipped(part), "checksum"),
         (part, None, "missing"),
     ] {
         // The name of a missing segment is known only up to its first entry.
@@ -285,7 +447,7 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         objects.remove(path);
         objects.extend(content.map(|content| (path.clone(), content)));
         backup.store.objects.replace(objects);
-        let verified = verify(&backup.archive().await, &backup, false).await;
+        let verified = backup.verify(false).await;
         for error in [verified.unwrap_err(), backup.extract(last).await.unwrap_err()] {
             let text = error.to_string();
             assert!(matches!(error, Error::Damaged { .. }), "{text}");
@@ -297,11 +459,11 @@ async fn damaged_missing_and_foreign_objects_are_named() {
     backup.store.objects.replace(sound.clone());
     backup.store.objects.borrow_mut().remove(segment);
     backup.copy(&cluster, 3).await;
-    verify(&backup.archive().await, &backup, true).await.unwrap();
+    backup.verify(true).await.unwrap();
 
     // A snapshot without its part does not count, and is replaced.
     backup.store.objects.borrow_mut().remove(part);
-    assert_eq!(backup.archive().await.catalog.spans(), []);
+    assert_eq!(backup.reader().await.current().unwrap().catalog.spans(), []);
     backup.copy(&cluster, 3).await;
     assert!(backup.status.borrow().failures > 0);
     backup.check(&cluster, last).await;
@@ -323,8 +485,8 @@ async fn entries_of_a_leader_that_is_cut_off_are_not_archived() {
     let last = call_and_copy(&cluster, &backup).await;
 
     backup.check(&cluster, last).await;
-    let objects = backup.store.objects.borrow();
-    assert!(objects.values().all(|bytes| bytes.windows(4).all(|text| text != b"lost")));
+    assert!(changes(&backup, b"al").await.is_empty());
+    backup.verify(true).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -340,17 +502,17 @@ async fn purged_log_leaves_a_gap_and_later_entries_can_be_extracted() {
     backup.copy(&cluster, 5).await;
     let late = call_and_copy(&cluster, &backup).await;
 
-    let archive = backup.archive().await;
-    let (gaps, spans) = (archive.catalog.gaps(), archive.catalog.spans());
-    assert!(gaps.len() == 1 && gaps[0].contains(&lost), "{gaps:?}");
-    assert_eq!(backup.status.borrow().gaps, 1);
+    let reader = backup.reader().await;
+    let archive = reader.current().unwrap();
+    let (gaps, spans) = (reader.losses(), archive.catalog.spans());
+    assert!(gaps.len() == 1 && (gaps[0].first..=gaps[0].last).contains(&lost), "{gaps:?}");
+    assert_eq!(backup.status.borrow().losses, gaps);
     backup.check(&cluster, early).await;
     backup.check(&cluster, late).await;
     assert!(matches!(backup.extract(lost).await, Err(Error::Incomplete(_))));
     let in_gap = spans[0].to_us + 1;
-    assert!(matches!(archive.entry_at(in_gap).await, Err(Error::Incomplete(_))));
-    verify(&archive, &backup, false).await.unwrap();
-    assert!(matches!(verify(&archive, &backup, true).await, Err(Error::Incomplete(_))));
+    assert!(matches!(archive.entry_at(&(in_gap..=in_gap)).await, Err(Error::Incomplete(_))));
+    assert!(matches!(backup.verify(false).await, Err(Error::Lost(_))));
     for since in [0, in_gap] {
         let searched = history(&archive, &backup, &[], since, |_| Ok::<(), Error>(())).await;
         assert_eq!(searched.unwrap().len(), 2, "the caller must learn of the gap");
@@ -403,7 +565,7 @@ async fn history_and_comparison_name_the_user() {
         Ok::<(), Error>(())
     };
     let candidate = Candidate { code: &closed, argument: &[] };
-    compare(&backup.archive().await, &backup, candidate, 0, show).await.unwrap();
+    compare(&backup.reader().await.current().unwrap(), &backup, candidate, 0, show).await.unwrap();
     let [difference] = &found[..] else { panic!("{found:?}") };
     assert!(
         difference.origin == *origin && difference.would.contains("no-such-export"),
@@ -419,7 +581,8 @@ async fn state_in_a_migration_names_its_activation() {
     let (cluster, backup) = start_with(module(1, 0), 1 << 30).await;
     let activation = deploy(&cluster, &module(2, 5)).await;
     backup.copy(&cluster, 3).await;
-    let archive = backup.archive().await;
+    let reader = backup.reader().await;
+    let archive = reader.current().unwrap();
     let last = archive.newest().unwrap().last;
     for (index, began) in [(activation - 1, None), (activation + 2, Some(activation)), (last, None)]
     {
@@ -433,14 +596,14 @@ async fn state_without_a_later_hash_is_not_called_checked() {
     let (cluster, backup) = start().await;
     let index = call_and_copy(&cluster, &backup).await;
     for path in backup.store.paths("/log/") {
-        let mut objects = backup.store.objects.borrow_mut();
-        let segment = Segment { hash: None, ..Segment::decode(&objects[&path]).unwrap() };
-        objects.insert(path, segment.encode().into());
+        let segment = Segment { hash: None, ..Backup::plain_segment(&cluster, &path).await };
+        backup.store.objects.borrow_mut().insert(path, segment.encode().into());
     }
-    let archive = backup.archive().await;
+    let reader = backup.reader().await;
+    let archive = reader.current().unwrap();
     let export = Replay::up_to(&archive, &backup, index).await.unwrap().export().await.unwrap();
     assert!(!export.is_hash_checked);
-    assert!(verify(&archive, &backup, false).await.unwrap().hash_checked < index);
+    assert!(backup.verify(false).await.unwrap().hash_checked < index);
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,11 +4,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_backup::compare::{Candidate, Difference, Summary, compare};
+use quorate_backup::time::Moment;
 use serde::Serialize;
 use serde_json::json;
 
 use super::location::ArchiveArgs;
-use super::replay::{OriginOutput, ThisHost, cell, check_no_gap, describe, parse_time};
+use super::replay::{
+    OriginOutput, ThisHost, cell, check_no_gap, describe, parse_time, warn_of_damage,
+};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::module_file::read_module;
@@ -37,7 +40,7 @@ pub(crate) struct BackupCompareArgs {
     archive: ArchiveArgs,
     /// Start at this time, such as 2026-12-26T09:10:00Z, or 2h for two hours ago
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse_time)]
-    since: u64,
+    since: Moment,
 }
 
 #[derive(Debug, Serialize)]
@@ -52,7 +55,8 @@ pub(crate) async fn run(args: &BackupCompareArgs, options: &GlobalArgs) -> Resul
     let code = read_module(&args.module)?;
     let argument = read_module_argument(args.argument.as_deref())?;
     let store = args.archive.store(options).await?;
-    let archive = args.archive.archive(&*store).await?;
+    let reader = args.archive.reader(&*store).await?;
+    let archive = reader.current()?;
     let host = ThisHost::new(options)?;
     let show = |Difference { origin, was, would }| {
         let difference = DifferenceOutput { origin: origin.into(), was, would };
@@ -62,8 +66,9 @@ pub(crate) async fn run(args: &BackupCompareArgs, options: &GlobalArgs) -> Resul
         })
     };
     let candidate = Candidate { code: &code, argument: &argument };
-    let summary = compare(&archive, &host, candidate, args.since, show).await?;
+    let summary = compare(&archive, &host, candidate, *args.since.start(), show).await?;
     host.progress.end();
+    warn_of_damage(&archive);
     let Summary { searched, compared, differing, extended, skipped } = &summary;
     let numbers = json!({
         "compared": compared, "differing": differing, "extended": extended, "skipped": skipped,

@@ -1,14 +1,14 @@
 //! `quorate backup extract`: writes the state at one entry to a snapshot.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_backup::{Error, Export, Replay};
-use quorate_node::rfc3339;
+use quorate_backup::time::{Moment, show};
+use quorate_backup::{Error, Export, Point, Replay};
 use serde::Serialize;
 
 use super::location::ArchiveArgs;
-use super::replay::{ThisHost, parse_time};
+use super::replay::{ThisHost, parse_time, warn_of_damage};
 use crate::client::any_node::NodeError;
 use crate::commands::snapshot::Target;
 use crate::error::{CliError, Result};
@@ -34,10 +34,17 @@ pub(crate) struct BackupExtractArgs {
     /// File to write, or - for standard output; asks before it replaces a file
     file: PathBuf,
     #[command(flatten)]
+    state: StateArgs,
+}
+
+/// Selects a state in an archive.
+#[derive(Debug, Args)]
+pub(super) struct StateArgs {
+    #[command(flatten)]
     archive: ArchiveArgs,
     /// The state at this time, such as 2026-12-26T09:10:00Z, or 2h for two hours ago
     #[arg(long, value_name = "TIME", group = "point", value_parser = parse_time)]
-    at: Option<u64>,
+    at: Option<Moment>,
     /// The state before this entry, as `quorate backup history` names it
     #[arg(long, value_name = "ENTRY", group = "point", value_parser = parse_entry)]
     before: Option<u64>,
@@ -55,15 +62,16 @@ fn parse_entry(text: &str) -> Result<u64, &'static str> {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct ExtractOutput {
+pub(super) struct ExtractOutput {
     file: String,
     cluster_id: String,
+    pub(super) timeline: String,
     index: String,
     time: String,
     /// Name and version of the active module.
     module: Option<String>,
     hash: String,
-    hash_checked: bool,
+    pub(super) hash_checked: bool,
     /// The entry that began a migration which is not complete in the snapshot.
     migration_began: Option<String>,
     bytes: u64,
@@ -71,43 +79,59 @@ struct ExtractOutput {
 
 pub(crate) async fn run(args: &BackupExtractArgs, options: &GlobalArgs) -> Result {
     let target = Target::open(&args.file, options)?;
-    let store = args.archive.store(options).await?;
-    let archive = args.archive.archive(&*store).await?;
-    let index = match (args.at, args.before.map(|index| index - 1).or(args.entry)) {
-        (Some(time_us), _) => archive.entry_at(time_us).await.map_err(|error| match error {
-            Error::Incomplete(_) => {
-                CliError::from(error).hint("for the newest state, leave out --at")
-            }
-            error => error.into(),
-        })?,
-        (None, Some(index)) => index,
-        (None, None) => archive.newest()?.last,
-    };
-    let host = ThisHost::new(options)?;
-    let export = Replay::up_to(&archive, &host, index).await?.export().await?;
-    let bytes = write(&export, &target, &host.progress).await.map_err(|error| match error {
-        NodeError::Final(error) => error,
-        NodeError::Refused(error) => error.into(),
-        NodeError::TryNext(why) => CliError::host(why),
-    })?;
-    host.progress.end();
-    let output = ExtractOutput {
-        file: args.file.display().to_string(),
-        cluster_id: archive.cluster.to_string(),
-        index: index.to_string(),
-        time: rfc3339(export.time_us),
-        module: export.module.as_ref().map(|module| format!("{} {}", module.name, module.version)),
-        hash: hex::encode(export.hash),
-        hash_checked: export.is_hash_checked,
-        migration_began: export.migration_began.map(|index| index.to_string()),
-        bytes,
-    };
+    let output = extract(&args.state, &args.file, &target, options).await?;
     match (target.is_stream(), options.output) {
         (false, _) => return print_result(&output, ExtractOutput::text, options),
         (true, Format::Text) => eprintln!("{}", output.text()),
         (true, Format::Json) => eprintln!("{}", serde_json::json!(output)),
     }
     Ok(Exit::OK)
+}
+
+/// Writes a state to `target`, which is open at `file`.
+pub(super) async fn extract(
+    args: &StateArgs,
+    file: &Path,
+    target: &Target,
+    options: &GlobalArgs,
+) -> Result<ExtractOutput> {
+    let store = args.archive.store(options).await?;
+    let reader = args.archive.reader(&*store).await?;
+    let entry = args.before.map(|index| index - 1).or(args.entry).map(Point::Entry);
+    let point = args.at.clone().map(Point::Time).or(entry).unwrap_or(Point::Newest);
+    let (archive, index) = reader.find(&point).await.map_err(|error| match error {
+        Error::Incomplete(_) if args.at.is_some() => {
+            CliError::from(error).hint("for the newest state, leave out --at")
+        }
+        error => error.into(),
+    })?;
+    if let Some(next) = reader.successor(archive.timeline) {
+        tracing::warn!(
+            "this state is from timeline {}, which {next} has replaced",
+            archive.timeline
+        );
+    }
+    let host = ThisHost::new(options)?;
+    let export = Replay::up_to(&archive, &host, index).await?.export().await?;
+    let bytes = write(&export, target, &host.progress).await.map_err(|error| match error {
+        NodeError::Final(error) => error,
+        NodeError::Refused(error) => error.into(),
+        NodeError::TryNext(why) => CliError::host(why),
+    })?;
+    host.progress.end();
+    warn_of_damage(&archive);
+    Ok(ExtractOutput {
+        file: file.display().to_string(),
+        cluster_id: archive.timeline.cluster.to_string(),
+        timeline: archive.timeline.to_string(),
+        index: index.to_string(),
+        time: show(export.time_us),
+        module: export.module.as_ref().map(|module| format!("{} {}", module.name, module.version)),
+        hash: hex::encode(export.hash),
+        hash_checked: export.is_hash_checked,
+        migration_began: export.migration_began.map(|index| index.to_string()),
+        bytes,
+    })
 }
 
 /// Returns the length of the file.
@@ -130,12 +154,15 @@ impl ExtractOutput {
     fn text(&self) -> String {
         let Self { file, index, time, .. } = self;
         let module = self.module.as_deref().unwrap_or("none");
-        let mut text = format!("{file}: entry {index} of {time}, module {module}\n");
-        text += if self.hash_checked {
+        format!("{file}: entry {index} of {time}, module {module}\n{}", self.remarks())
+    }
+
+    pub(super) fn remarks(&self) -> String {
+        let mut text = String::from(if self.hash_checked {
             "The hash of the data equals the cluster's."
         } else {
             "The hash of the data is NOT checked: the archive has no hash of this or a later entry."
-        };
+        });
         if let Some(began) = &self.migration_began {
             text += &format!(
                 "\nA migration is running in this state, and a restored cluster continues it.\n\

@@ -1,13 +1,18 @@
 //! `quorate backup history`: shows the operations that changed a key.
 
 use clap::Args;
+use quorate_backup::Archive;
 use quorate_backup::history::{Change, history};
+use quorate_backup::time::Moment;
 use quorate_node::data::{Entry, stored_keys};
 use serde::Serialize;
 
 use super::location::ArchiveArgs;
-use super::replay::{OriginOutput, ThisHost, cell, check_no_gap, describe, parse_time};
+use super::replay::{
+    OriginOutput, ThisHost, cell, check_no_gap, describe, parse_time, warn_of_damage,
+};
 use crate::error::{CliError, Result};
+use crate::exit_code::Exit;
 use crate::options::{Format, GlobalArgs};
 use crate::terminal::output::{print, print_json};
 
@@ -30,13 +35,14 @@ pub(crate) struct BackupHistoryArgs {
     archive: ArchiveArgs,
     /// Start at this time, such as 2026-12-26T09:10:00Z, or 2h for two hours ago
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse_time)]
-    since: u64,
+    since: Moment,
 }
 
 #[derive(Debug, Serialize)]
 struct ChangeOutput {
     #[serde(flatten)]
     origin: OriginOutput,
+    timeline: String,
     /// `None` if the key was deleted.
     value: Option<Entry>,
 }
@@ -45,11 +51,39 @@ pub(crate) async fn run(args: &BackupHistoryArgs, options: &GlobalArgs) -> Resul
     let keys = stored_keys(&args.collection, args.key.as_deref().unwrap_or_default());
     let keys = keys.map_err(CliError::input)?;
     let store = args.archive.store(options).await?;
-    let archive = args.archive.archive(&*store).await?;
+    let reader = args.archive.reader(&*store).await?;
+    let (current, since_us) = (reader.current()?, *args.since.start());
+    let mut archives: Vec<_> =
+        reader.timelines().into_iter().map(|it| reader.archive(it)).collect();
+    archives.retain(|archive| {
+        let reaches = archive.catalog.spans().last().is_some_and(|span| span.to_us >= since_us);
+        reaches || archive.timeline == current.timeline
+    });
+    let mut result = Ok(Exit::OK);
+    for archive in &archives {
+        if archives.len() > 1 && options.output == Format::Text {
+            eprintln!("timeline {}:", archive.timeline);
+        }
+        match search(archive, &keys, since_us, options).await {
+            // A gap in one timeline must not hide the changes in the next.
+            Err(error) if error.exit() == Exit::REFUSED => result = result.and(Err(error)),
+            searched => _ = searched?,
+        }
+    }
+    result
+}
+
+async fn search(
+    archive: &Archive<'_>,
+    keys: &[Vec<u8>],
+    since_us: u64,
+    options: &GlobalArgs,
+) -> Result {
     let (host, mut count) = (ThisHost::new(options)?, 0_u64);
     let show = |Change { origin, key, value }| {
         let value = value.map(|value| Entry::new(&key, &value));
-        let change = ChangeOutput { origin: origin.into(), value };
+        let change =
+            ChangeOutput { origin: origin.into(), timeline: archive.timeline.to_string(), value };
         count += 1;
         host.progress.suspend(|| match options.output {
             Format::Json => print_json(&change),
@@ -59,8 +93,9 @@ pub(crate) async fn run(args: &BackupHistoryArgs, options: &GlobalArgs) -> Resul
             Format::Text => print(&change.row()),
         })
     };
-    let searched = history(&archive, &host, &keys, args.since, show).await?;
+    let searched = history(archive, &host, keys, since_us, show).await?;
     host.progress.end();
+    warn_of_damage(archive);
     if options.output == Format::Text {
         let advice =
             if count == 0 { "; check the key with `quorate data list`, and --since" } else { "" };

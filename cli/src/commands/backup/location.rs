@@ -1,11 +1,10 @@
 //! Finds the archive that a command works on.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use quorate_backup::{Archive, Catalog, ClusterId, Directory, S3Bucket, Store};
+use quorate_backup::{Directory, Keys, Reader, S3Bucket, Store};
 use tokio::time::{Instant, sleep};
 
 use crate::client::admin_api::AdminClient;
@@ -13,62 +12,57 @@ use crate::client::topology::discover;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
+use crate::terminal::input::read_text;
 
 const POLL_PAUSE: Duration = Duration::from_millis(50);
+const KEY_FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug, Args)]
 pub(crate) struct ArchiveArgs {
     /// A directory, or s3://BUCKET/PREFIX; by default the archive of `quorate dev`
     #[arg(long, value_name = "ARCHIVE", env = "QUORATE_ARCHIVE", hide_env_values = true)]
     from: Option<String>,
-    /// First digits of the cluster's id, if the archive has several clusters
+    /// First digits of a cluster's id, or a timeline such as 1a2b3c4d-2; by default the newest
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
+    /// File with the private key of an encrypted archive, from age-keygen; - for standard input
+    #[arg(long = "key", value_name = "FILE", env = "QUORATE_ARCHIVE_KEY", hide_env_values = true)]
+    key_file: Option<String>,
 }
 
 impl ArchiveArgs {
+    pub(super) fn location(&self) -> Option<&str> {
+        self.from.as_deref().filter(|from| !from.is_empty())
+    }
+
     pub(super) async fn store(&self, options: &GlobalArgs) -> Result<Box<dyn Store>> {
-        match self.from.as_deref().filter(|from| !from.is_empty()) {
+        match self.location() {
             Some(location) => open(location, Directory::open),
             None => Ok(Box::new(of_development_cluster(options).await?)),
         }
     }
 
-    /// Lists the clusters that `--cluster` selects. There is at least one.
-    pub(super) async fn catalogs(&self, store: &dyn Store) -> Result<BTreeMap<ClusterId, Catalog>> {
-        let mut catalogs = Catalog::list(store).await?;
-        let all = names(&catalogs);
-        let start = self.cluster.as_deref().unwrap_or_default();
-        catalogs.retain(|cluster, _| cluster.to_string().starts_with(start));
-        if all.is_empty() {
-            let text = format!("{} has no backup", self.from.as_deref().unwrap_or("the archive"));
+    /// Lists the timelines that `--cluster` selects. There is at least one.
+    pub(super) async fn reader<'a>(&self, store: &'a dyn Store) -> Result<Reader<'a>> {
+        let keys = self.key_file.as_deref().filter(|file| !file.is_empty()).map(|file| {
+            let keys = Keys::parse(&read_text(Path::new(file), KEY_FILE_BYTES_MAX)?);
+            keys.ok_or_else(|| {
+                CliError::input(format!("{file} is not a private key of age-keygen"))
+            })
+        });
+        let (keys, selector) = (keys.transpose()?, self.cluster.as_deref().unwrap_or_default());
+        let reader = Reader::open(store, keys.unwrap_or_default(), selector).await?;
+        if reader.timelines().is_empty() {
+            let text = format!("{} has no backup", self.location().unwrap_or("the archive"));
             return Err(CliError::new(Exit::REFUSED, Slug::ArchiveIncomplete, text)
                 .hint("--from must name the same place as --to of `quorate backup run`"));
         }
-        if catalogs.is_empty() {
-            return Err(CliError::input(format!("the archive has no cluster {start}, only {all}")));
-        }
-        Ok(catalogs)
+        Ok(reader)
     }
-
-    /// Lists the only cluster that `--cluster` selects.
-    pub(super) async fn archive<'a>(&self, store: &'a dyn Store) -> Result<Archive<'a>> {
-        let mut catalogs = self.catalogs(store).await?;
-        let all = names(&catalogs);
-        match catalogs.pop_first().filter(|_| catalogs.is_empty()) {
-            Some((cluster, catalog)) => Ok(Archive { store, cluster, catalog }),
-            None => Err(CliError::input(format!("the archive has several clusters: {all}"))
-                .hint("choose one with --cluster; `quorate backup list` shows their times")),
-        }
-    }
-}
-
-fn names(catalogs: &BTreeMap<ClusterId, Catalog>) -> String {
-    catalogs.keys().map(|cluster| format!("{cluster:.8}")).collect::<Vec<_>>().join(", ")
 }
 
 /// Opens a bucket, or a directory with `open_directory`.
-pub(super) fn open(
+pub(crate) fn open(
     location: &str,
     open_directory: fn(&Path) -> std::io::Result<Directory>,
 ) -> Result<Box<dyn Store>> {
@@ -79,8 +73,16 @@ pub(super) fn open(
     if location.is_empty() || location.contains(":/") {
         return Err(invalid("an archive is a directory, or s3://BUCKET/PREFIX"));
     }
-    let directory = open_directory(Path::new(location));
-    Ok(Box::new(directory.map_err(|error| unreachable(location, &error))?))
+    let path = path_of(location).ok_or_else(|| invalid("write the home directory in full"))?;
+    Ok(Box::new(open_directory(&path).map_err(|error| unreachable(location, &error))?))
+}
+
+/// Expands `~`, which a shell leaves in quotes, after `--to=`, and in a file of variables.
+fn path_of(location: &str) -> Option<PathBuf> {
+    match Path::new(location).strip_prefix("~") {
+        Ok(rest) => Some(std::env::home_dir().filter(|home| home.is_absolute())?.join(rest)),
+        Err(_) => (!location.starts_with('~')).then(|| location.into()),
+    }
 }
 
 fn unreachable(location: &str, error: &std::io::Error) -> CliError {
@@ -106,8 +108,9 @@ async fn of_development_cluster(options: &GlobalArgs) -> Result<Directory> {
     let directory = Directory::open(&PathBuf::from(&path));
     let directory = directory.map_err(|error| unreachable(&path, &error))?;
     loop {
-        let catalogs = Catalog::list(&directory).await?;
-        if catalogs.values().flat_map(Catalog::spans).any(|span| span.last >= applied) {
+        let reader = Reader::open(&directory, Keys::default(), "").await?;
+        let newest = reader.current().and_then(|current| current.newest());
+        if newest.is_ok_and(|span| span.last >= applied) {
             return Ok(directory);
         }
         if Instant::now() >= deadline {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_backup::{ClusterId, Error, Result, Source, SourceSnapshot};
+use quorate_backup::{ClusterId, Contact, Error, Result, Source, SourceSnapshot};
 use quorate_node::admin::{ErrorCode, LogPart, SnapshotInfo, Status};
 use quorate_storage::segment::Segment;
 use tokio::time::{Instant, sleep};
@@ -81,7 +81,7 @@ impl Nodes {
 
 #[async_trait(?Send)]
 impl Source for Nodes {
-    async fn connect(&self) -> Result<ClusterId> {
+    async fn connect(&self) -> Result<Contact> {
         let options = self.options.borrow().clone();
         let survey = Survey::take(&options, Instant::now() + SURVEY_TIME).await;
         self.surveyed_at.set(Instant::now());
@@ -101,7 +101,9 @@ impl Source for Nodes {
             }
         }
         let cluster = survey.statuses().find_map(|it| ClusterId::parse(it.cluster_id.as_deref()?));
-        cluster.ok_or_else(|| {
+        let has_leader = survey.statuses().any(|it| it.leader == Some(it.node_id));
+        let last_index = survey.statuses().map(|it| it.last_log_index).max().filter(|_| has_leader);
+        cluster.map(|cluster| Contact { cluster, last_index }).ok_or_else(|| {
             let nodes = survey.nodes.iter();
             let failed =
                 nodes.filter_map(|it| Some(line(&it.member.admin, it.status.as_ref().err()?)));

@@ -6,11 +6,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use chrono::DateTime;
-use humantime_serde::re::humantime::parse_duration;
-use quorate_backup::{Host, Origin, Stage};
+use quorate_backup::time::{self, Moment};
+use quorate_backup::{Archive, Host, Origin, Stage};
 use quorate_engine::Engine;
-use quorate_node::{THREAD_STACK_BYTES, rfc3339};
+use quorate_node::THREAD_STACK_BYTES;
 use quorate_runtime::drive::Driver;
 use quorate_storage::disk::Disk;
 use quorate_storage::file_disk::FileDisk;
@@ -59,13 +58,16 @@ pub(super) struct ThisHost {
 
 impl ThisHost {
     pub(super) fn new(options: &GlobalArgs) -> Result<Self> {
-        let directory = tempfile::Builder::new().prefix("quorate-replay-").tempdir();
-        let directory = directory.map_err(|error| {
-            CliError::host(format!("cannot create a temporary directory: {error}"))
-        })?;
+        let directory = temporary_directory()?;
         let (progress, shown) = (Progress::new(options), Cell::default());
         Ok(Self { driver: driver()?, engine: engine()?, directory, progress, shown })
     }
+}
+
+pub(super) fn temporary_directory() -> Result<TempDir> {
+    let directory = tempfile::Builder::new().prefix("quorate-replay-").tempdir();
+    directory
+        .map_err(|error| CliError::host(format!("cannot create a temporary directory: {error}")))
 }
 
 impl Drop for ThisHost {
@@ -101,16 +103,22 @@ impl Host for ThisHost {
     }
 }
 
-/// Parses a moment, or a time ago. Returns microseconds since the Unix epoch.
-pub(super) fn parse_time(text: &str) -> Result<u64, &'static str> {
-    if let Ok(ago) = parse_duration(text) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        return Ok(now.saturating_sub(ago).as_micros() as u64);
+pub(super) fn now_us() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
+}
+
+pub(super) fn parse_time(text: &str) -> Result<Moment, &'static str> {
+    time::parse(text, now_us()).ok_or(
+        "expected a time with a clear zone, such as 2026-12-26T09:10:00Z or 2026-12-26 10:10 +01, \
+         or 2h for two hours ago",
+    )
+}
+
+/// Names the damaged objects that a replay could do without.
+pub(super) fn warn_of_damage(archive: &Archive<'_>) {
+    for error in archive.take_passed_over() {
+        tracing::warn!("{error}; the data comes from other objects");
     }
-    let moment = DateTime::parse_from_rfc3339(text).map_err(
-        |_| "expected a time with its zone, such as 2026-12-26T09:10:00Z, or 2h for two hours ago",
-    )?;
-    Ok(moment.timestamp_micros().try_into().unwrap_or(0))
 }
 
 /// Describes the entries that a command has replayed.
@@ -147,13 +155,14 @@ pub(super) struct OriginOutput {
 
 impl From<Origin> for OriginOutput {
     fn from(Origin { time_us, index, position, caller, user, cause, command }: Origin) -> Self {
-        let (time, index) = (rfc3339(time_us), index.to_string());
+        let (time, index) = (time::show(time_us), index.to_string());
         Self { time, index, operation: position, caller, user, cause: cause.as_str(), command }
     }
 }
 
 impl OriginOutput {
-    pub(super) const HEADER: &str = "TIME                      ENTRY         CALLER      COMMAND";
+    pub(super) const HEADER: &str =
+        "TIME                         ENTRY         CALLER      COMMAND";
 
     /// Rows are printed as they are found, so the columns have fixed widths.
     pub(super) fn row(&self) -> String {
@@ -176,13 +185,61 @@ pub(super) fn cell(text: &str) -> String {
 mod tests {
     use super::*;
 
+    const TIME_US: u64 = 1_705_680_000_000_000;
+
     #[test]
-    fn time_needs_a_zone() {
-        assert_eq!(parse_time("2024-01-19T16:00:00.123Z"), Ok(1_705_680_000_123_000));
-        assert_eq!(parse_time("2024-01-19 17:00:00+01:00"), Ok(1_705_680_000_000_000));
-        assert_eq!(parse_time("1000y"), Ok(0));
-        for text in ["2024-01-19 16:00:00", "16:00", "17", ""] {
+    fn times_of_other_tools_are_read() {
+        for text in [
+            "2024-01-19T16:00:00Z",
+            "2024-01-19t16:00:00z",
+            "2024-01-19T16:00Z",
+            "20240119T160000Z",
+            "2024-01-19T17:00:00+0100",
+            "2024-01-19T17:00:00,000000000+01:00",
+            "2024-01-19 17:00:00+01",
+            "2024-01-19 21:30:00+05:30",
+            "2024-01-19 17:00 +01",
+            "2024-01-19 08:00:00 -0800",
+            "2024-01-19 10:00:00 -0600 CST",
+            "2024-01-19 16:00:00 UTC",
+            "Fri 2024-01-19 17:00:00 CET",
+            "Fri Jan 19 16:00:00 UTC 2024",
+            "Fri Jan 19 20:00:00 +04 2024",
+            "Fri Jan 19 04:00:00 PM UTC 2024",
+            "Fri 19 Jan 2024 11:00:00 AM EST",
+            "Fri 19 Jan 16:00:00 GMT 2024",
+            "Fri Jan 19 17:00:00 2024 +0100",
+            "Fri, 19 Jan 2024 17:00:00 +0100",
+            "19/Jan/2024:16:00:00 +0000",
+            "@1705680000",
+        ] {
+            assert_eq!(parse_time(text), Ok(TIME_US..=TIME_US), "{text}");
+        }
+        assert_eq!(parse_time("1000y"), Ok(0..=0));
+        assert_eq!(time::parse("2 hours ago", 7_200_000_001), Some(1..=1));
+    }
+
+    #[test]
+    fn time_needs_a_clear_zone() {
+        for text in [
+            "2024-01-19 16:00:00",
+            "2024-01-19",
+            "Jan 19 16:00:00",
+            "Fri Jan 19 10:00:00 CST 2024",
+            "2024-01-19 16:00:00 UTC+1",
+            "16:00",
+            "1705680000",
+            "",
+        ] {
             assert!(parse_time(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn printed_time_includes_its_entry() {
+        for time_us in [TIME_US, TIME_US + 123_000, TIME_US + 123_456] {
+            assert_eq!(parse_time(&time::show(time_us)), Ok(time_us..=time_us));
+            assert!(parse_time(&quorate_node::rfc3339(time_us)).unwrap().contains(&time_us));
         }
     }
 }

@@ -20,9 +20,13 @@ const DIRECTORY: &str = "archive";
 /// Bounds the archive: four snapshots, each with 64 MiB of log, or with as much as its own size.
 const POLICY: Policy = Policy {
     interval: Duration::from_secs(1),
-    keep: Duration::from_secs(7 * 24 * 3600),
+    review_interval: Duration::from_secs(600),
+    keep: Some(Duration::from_secs(7 * 24 * 3600)),
     snapshots_max: 4,
     log_bytes_max: 64 << 20,
+    recipients: Vec::new(),
+    // Any cluster, also one that begins empty.
+    cluster: Some(String::new()),
 };
 const FIRST_SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(5);
 

@@ -2,11 +2,12 @@
 
 use std::error::Error;
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
 use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource};
+use quorate_node::config::Config;
 use quorate_node::error_chain::ErrorChain;
 use quorate_node::repair::new_cluster::{self, ForkError};
 use quorate_storage::file_disk::FileDisk;
@@ -42,7 +43,7 @@ pub(crate) struct SnapshotRestoreArgs {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct RestoreOutput {
+pub(crate) struct RestoreOutput {
     data_dir: String,
     /// The cluster that wrote the snapshot.
     old_cluster_id: String,
@@ -56,52 +57,77 @@ struct RestoreOutput {
 }
 
 pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Result {
-    let config = read_config(&args.source, None)?.config;
-    let data_dir = &config.node.data_dir;
-    let file = input::name(&args.file);
-    let refused = |slug, error: &dyn Error| {
-        let text = format!("cannot restore {file}: {}", ErrorChain(error));
-        CliError::new(Exit::REFUSED, slug, text)
-    };
-    if config.cluster.peers.0.len() > 1 {
-        let text = format!("cannot restore {file}: [cluster.peers] has more than one node");
-        return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(
-            "restore on one server only, and leave only this server in [cluster.peers]. Then add the \
-             others with `quorate cluster token`",
-        ));
+    let restore = Restore::begin(read_config(&args.source, None)?.config, input::name(&args.file))?;
+    print_result(&restore.finish(&args.file, options).await?, RestoreOutput::text, options)
+}
+
+/// An empty data directory, in which no node starts until a restore has succeeded.
+pub(crate) struct Restore {
+    config: Config,
+    disk: FileDisk,
+    /// Names the source in errors.
+    what: String,
+}
+
+impl Restore {
+    /// Marks the directory. Whatever fails afterwards, no empty cluster starts there.
+    pub(crate) fn begin(config: Config, what: String) -> Result<Self> {
+        // If each founder took the data, there would be several clusters with the same keys.
+        let peers = &config.cluster.peers.0;
+        if let Some(first) = peers.keys().min().filter(|_| peers.len() > 1)
+            && config.node_id() != Some(*first)
+        {
+            let text = format!(
+                "cannot restore {what}: this is not node {first}, the first in [cluster.peers]"
+            );
+            return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(format!(
+                "restore on one server only: on node {first}, or here with only this server in \
+                 [cluster.peers]. Then add the others with `quorate cluster token`"
+            )));
+        }
+        let disk = FileDisk::open(&config.node.data_dir);
+        let disk = disk.map_err(|error| refused(&what, Slug::RecoveryRefused, &error))?;
+        new_cluster::begin_restore(&disk).map_err(|error| failed(&what, &config, &error))?;
+        Ok(Self { config, disk, what })
     }
-    let disk = FileDisk::open(data_dir);
-    let disk = disk.map_err(|error| refused(Slug::RecoveryRefused, &error))?;
-    let data_dir = data_dir.display().to_string();
-    let failed = |error| match error {
-        ForkError::NotEmpty => refused(Slug::DirectoryNotEmpty, &error)
+
+    pub(crate) async fn finish(self, file: &Path, options: &GlobalArgs) -> Result<RestoreOutput> {
+        let Self { config, disk, what } = self;
+        let snapshot = input::open(file).and_then(SnapshotStream::new);
+        let snapshot =
+            snapshot.map_err(|error| CliError::input(format!("cannot read {what}: {error}")))?;
+        if let Some((problem, hint)) = first_chunk_problem(&snapshot.next_chunk) {
+            let text = format!("cannot restore {what}: {problem}");
+            return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(hint));
+        }
+        let progress = Progress::new(options);
+        progress.begin(0, "restoring the snapshot");
+        let node = config.node_id().unwrap_or(1);
+        let restored = new_cluster::restore(Arc::new(disk), &driver()?, node, snapshot).await;
+        progress.end();
+        let restored = restored.map_err(|error| failed(&what, &config, &error))?;
+        Ok(RestoreOutput {
+            data_dir: config.node.data_dir.display().to_string(),
+            old_cluster_id: hex::encode(restored.cluster),
+            index: restored.index.to_string(),
+            time: restored.time,
+            module: restored.module.map(|module| format!("{} {}", module.name, module.version)),
+            ended_sessions: restored.sessions,
+        })
+    }
+}
+
+fn refused(what: &str, slug: Slug, error: &dyn Error) -> CliError {
+    CliError::new(Exit::REFUSED, slug, format!("cannot restore {what}: {}", ErrorChain(error)))
+}
+
+fn failed(what: &str, config: &Config, error: &ForkError) -> CliError {
+    let data_dir = config.node.data_dir.display();
+    match error {
+        ForkError::NotEmpty => refused(what, Slug::DirectoryNotEmpty, error)
             .hint(format!("restore it to an empty directory, or empty {data_dir}")),
-        _ => refused(Slug::RecoveryRefused, &error),
-    };
-    // Mark the directory first. Whatever fails afterwards, no empty cluster starts there.
-    new_cluster::begin_restore(&disk).map_err(failed)?;
-    let snapshot = input::open(&args.file).and_then(SnapshotStream::new);
-    let snapshot =
-        snapshot.map_err(|error| CliError::input(format!("cannot read {file}: {error}")))?;
-    if let Some((problem, hint)) = first_chunk_problem(&snapshot.next_chunk) {
-        let text = format!("cannot restore {file}: {problem}");
-        return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(hint));
+        _ => refused(what, Slug::RecoveryRefused, error),
     }
-    let progress = Progress::new(options);
-    progress.begin(0, "restoring the snapshot");
-    let node = config.node_id().unwrap_or(1);
-    let restored = new_cluster::restore(Arc::new(disk), &driver()?, node, snapshot).await;
-    progress.end();
-    let restored = restored.map_err(failed)?;
-    let output = RestoreOutput {
-        data_dir,
-        old_cluster_id: hex::encode(restored.cluster),
-        index: restored.index.to_string(),
-        time: restored.time,
-        module: restored.module.map(|module| format!("{} {}", module.name, module.version)),
-        ended_sessions: restored.sessions,
-    };
-    print_result(&output, RestoreOutput::text, options)
 }
 
 /// A snapshot that is read once, from its start to its end, so that it can come from a pipe.
@@ -133,7 +159,7 @@ impl SnapshotSource for SnapshotStream {
 }
 
 impl RestoreOutput {
-    fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let Self { data_dir, old_cluster_id, index, time, module, ended_sessions } = self;
         let module = module.as_deref().unwrap_or("no module");
         format!(

@@ -1,6 +1,6 @@
 //! A cluster is backed up to a real S3 server, destroyed, and restored to the moment before a mistake.
 //!
-//! The S3 server is SeaweedFS. It runs on the server of the backup, and listens only on loopback.
+//! The S3 server is SeaweedFS. It runs on the server of the backup.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -26,10 +26,10 @@ const START_S3: &str = r#"
 chmod +x weed; mkdir s3
 echo '{"identities":[{"name":"backup","actions":["Admin"],
     "credentials":[{"accessKey":"backup","secretKey":"secret"}]}]}' > s3.json
-./weed server -dir=s3 -ip=127.0.0.1 -master.telemetry=false -master.volumeSizeLimitMB=100 \
+./weed server -dir=s3 -ip=10.0.0.5 -master.telemetry=false -master.volumeSizeLimitMB=100 \
     -volume.max=30 -volume.minFreeSpace=100MiB -s3 -s3.config=s3.json > /var/log/quorate-s3.log 2>&1 &
-timeout 90 bash -c 'until : > /dev/tcp/127.0.0.1/8333; do sleep 0.2; done' 2> /dev/null
-echo 's3.bucket.create -name backups' | timeout 90 ./weed shell -master=127.0.0.1:9333
+timeout 90 bash -c 'until : > /dev/tcp/10.0.0.5/8333; do sleep 0.2; done' 2> /dev/null
+echo 's3.bucket.create -name backups' | timeout 90 ./weed shell -master=10.0.0.5:9333
 "#;
 
 const WAIT_FOR_SNAPSHOT: &str = "
@@ -45,26 +45,22 @@ ssh "root@10.0.0.$leader" systemctl enable --now quorate
 quorate cluster status
 "#;
 
-const DESTROY_NODES: &str = r#"
-for n in 1 2 3; do
-    ssh root@10.0.0.$n 'kill -9 $(cat /run/quorate.pid); rm -r /var/lib/quorate/* /etc/quorate/*'
-done
+const KILL_NODES: &str = r#"
+for n in 1 2 3; do ssh root@10.0.0.$n 'kill -9 $(cat /run/quorate.pid)'; done
 "#;
 
-/// The steps of "Restore a snapshot" in docs/recovery.md.
-const RESTORE: &str = r#"
-ssh root@10.0.0.5 cat before.snapshot > before.snapshot
-quorate identity new orders-2 --node 10.0.0.1
-scp orders-2/node-1/* root@10.0.0.1:/etc/quorate/
-ssh root@10.0.0.1 "chown -R quorate: /etc/quorate &&
-    sed -i 's/^\[cluster\]$/&\nform = false/' /etc/quorate/quorate.toml &&
-    runuser -u quorate -- quorate snapshot restore - --yes --config /etc/quorate/quorate.toml &&
-    systemctl enable --now quorate" < before.snapshot
-export QUORATE_IDENTITY=orders-2/admin QUORATE_ENDPOINTS=tcp://10.0.0.1:7400
-quorate cluster status
+const USE_RESTORED: &str = "
 quorate query get key=contract --timeout 90s | grep signed
-quorate call set key=restored value=yes
+quorate call set key=restored value=yes --timeout 90s
 quorate data export values > restored.jsonl
+";
+
+/// Runs the command of the nightly verification.
+const VERIFY: &str = r#"
+unit=/usr/lib/systemd/system/quorate-backup-verify.service
+eval "$(sed -n 's/^Environment="\(.*\)=\(.*\)"$/\1="\2"/p' $unit)"
+set -a; . /etc/quorate-backup/backup.env
+eval "runuser -u quorate-backup -- $(sed -n 's/^ExecStart=//p' $unit)" | grep 'can be restored'
 "#;
 
 /// Finds `weed` on the `PATH`, or installs it from conda-forge in the user's cache directory.
@@ -86,7 +82,7 @@ fn variables() -> String {
     let page = include_str!("../../../../docs/production.md");
     let file = page.split("```ini\n").nth(1).unwrap().split("```").next().unwrap();
     let file = file.replace("_ID=...", "_ID=backup").replace("_KEY=...", "_KEY=secret");
-    file + "AWS_ENDPOINT_URL=http://127.0.0.1:8333\n"
+    file + "AWS_ENDPOINT_URL=http://10.0.0.5:8333\n"
 }
 
 /// Runs `quorate backup` on the server of the backup, and returns its lines of JSON.
@@ -164,7 +160,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
         assert_eq!(list["gaps"], Value::Array(Vec::new()));
         index(&list["spans"][0]["last-index"]) >= index(&last["index"])
     });
-    operate(DESTROY_NODES);
+    operate(KILL_NODES);
 
     let changes = backup(&site, "history values contract");
     let [set, mistake] = &changes[..] else { panic!("{changes:?}") };
@@ -173,11 +169,13 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
     assert!(mistake["command"].as_str().unwrap().contains("delete"), "{mistake}");
     backup(&site, "verify");
     let entry = index(&mistake["index"]);
-    let extracted = backup(&site, &format!("extract --before {entry} before.snapshot")).remove(0);
-    assert_eq!(index(&extracted["index"]), entry - 1);
-    assert_eq!(extracted["hash-checked"], true);
-
-    operate(RESTORE);
+    let restore = commands("recovery.md", "Restore a backup", &mut String::new());
+    operate(&format!("POINT='--before {entry}'\n{restore}\n{USE_RESTORED}"));
+    // The backup has kept its keys and its configuration.
+    wait_until("the restored cluster is copied", || {
+        backup(&site, "history values restored").len() == 1
+    });
+    site.run(site.servers.bash(BACKUP_SERVER, VERIFY));
     let restored = fs::read_to_string(file("restored.jsonl")).unwrap();
     let number = |line: &str| {
         line.parse::<Value>().unwrap()["key"].as_str()?.strip_prefix("key-")?.parse().ok()

@@ -5,7 +5,7 @@ rm -f /usr/sbin/policy-rc.d
 dpkg -i quorate_0.1.3_amd64.deb
 quorate version
 man quorate-cluster-status | grep 'quorate cluster status -o json'
-systemd-analyze verify quorate.service quorate-backup.service
+systemd-analyze verify quorate.service quorate-backup.service quorate-backup-verify.timer
 grep -q usr/bin/quorate /var/lib/dpkg/info/quorate.md5sums
 [ -z "$(dpkg --verify quorate)" ]
 

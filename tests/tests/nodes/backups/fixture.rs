@@ -7,20 +7,22 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use age::secrecy::ExposeSecret as _;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_backup::{
-    Archive, Catalog, ClusterId, Copier, CopyStatus, Error, Host, Policy, Replay, Result, Source,
-    SourceSnapshot, Store,
+    Archive, ClusterId, Contact, Copier, CopyStatus, Error, Host, Keys, Point, Policy, Reader,
+    Recipient, Replay, Result, Scope, Source, SourceSnapshot, Span, Store, Verified, verify,
 };
 use quorate_engine::Engine;
 use quorate_node::admin::{LogPart, read_log};
 use quorate_runtime::drive::Driver;
 use quorate_storage::disk::Disk;
 use quorate_storage::memory_disk::MemoryDisk;
+use quorate_storage::segment::Segment;
 use quorate_storage::state::SnapshotReader;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::memory::Cluster;
 
@@ -30,6 +32,10 @@ pub(super) struct MemoryStore {
     /// Moments before and after a change that pass until the copier freezes, like a killed process.
     pub(super) moments_left: Cell<Option<u32>>,
     pub(super) is_unreachable: Cell<bool>,
+    /// Time before and after each change, and before each read.
+    pub(super) latency: Cell<Duration>,
+    /// Reads, as S3 would count them.
+    pub(super) requests: Cell<usize>,
 }
 
 impl MemoryStore {
@@ -41,7 +47,14 @@ impl MemoryStore {
         Ok(())
     }
 
+    async fn travel(&self) {
+        if !self.latency.get().is_zero() {
+            sleep(self.latency.get()).await;
+        }
+    }
+
     async fn pass_moment(&self) {
+        self.travel().await;
         match self.moments_left.get() {
             Some(0) => pending().await,
             left => self.moments_left.set(left.map(|left| left - 1)),
@@ -64,6 +77,8 @@ impl Store for MemoryStore {
     }
 
     async fn get(&self, path: &str) -> io::Result<Option<Bytes>> {
+        self.travel().await;
+        self.requests.update(|requests| requests + 1);
         self.reach().map(|()| self.objects.borrow().get(path).cloned())
     }
 
@@ -72,7 +87,9 @@ impl Store for MemoryStore {
     }
 
     async fn list(&self, visit: &mut dyn for<'p> FnMut(&'p str, u64)) -> io::Result<()> {
+        self.travel().await;
         self.reach()?;
+        self.requests.update(|requests| requests + 1 + self.objects.borrow().len() / 1000);
         self.objects.borrow().iter().for_each(|(path, bytes)| visit(path, bytes.len() as u64));
         Ok(())
     }
@@ -80,8 +97,11 @@ impl Store for MemoryStore {
 
 #[async_trait(?Send)]
 impl Source for Cluster {
-    async fn connect(&self) -> Result<ClusterId> {
-        Ok(ClusterId(self.hosts.values().next().unwrap().group.log().identity().cluster))
+    async fn connect(&self) -> Result<Contact> {
+        let cluster = ClusterId(self.hosts.values().next().unwrap().group.log().identity().cluster);
+        let last_index = self.hosts.values().map(|host| host.last_entry()).max();
+        let has_leader = self.hosts.values().any(|host| host.is_serving());
+        Ok(Contact { cluster, last_index: last_index.filter(|_| has_leader) })
     }
 
     async fn log(&self, _: ClusterId, from: u64) -> Result<LogPart> {
@@ -104,7 +124,7 @@ impl Source for Cluster {
     }
 }
 
-struct Snapshot(SnapshotReader);
+pub(super) struct Snapshot(pub(super) SnapshotReader);
 
 #[async_trait(?Send)]
 impl SourceSnapshot for Snapshot {
@@ -130,48 +150,86 @@ pub(super) struct Backup {
     pub(super) policy: Policy,
     pub(super) status: watch::Sender<CopyStatus>,
     pub(super) driver: Driver,
+    pub(super) keys: Keys,
     engine: Engine,
+}
+
+/// Returns a public key and its private key.
+#[expect(deprecated, reason = "`age-keygen` generates these keys by default")]
+pub(super) fn key_pair() -> (Recipient, Keys) {
+    let key = age::x25519::Identity::generate();
+    (Recipient::Classic(key.to_public()), Keys::parse(key.to_string().expose_secret()).unwrap())
 }
 
 impl Backup {
     /// Returns an empty archive. The clock of its copier agrees with that of the cluster.
     pub(super) fn new(cluster: &Cluster) -> Self {
+        Self::at(cluster.hosts[&1].driver.wall_us())
+    }
+
+    pub(super) fn at(wall_us: u64) -> Self {
         let policy = Policy {
             interval: Duration::from_secs(1),
-            keep: Duration::from_secs(3600),
+            review_interval: Duration::from_secs(6),
+            keep: Some(Duration::from_secs(3600)),
             snapshots_max: usize::MAX,
             log_bytes_max: u64::MAX,
+            recipients: Vec::new(),
+            cluster: None,
         };
-        let driver = Driver::simulation(99, cluster.hosts[&1].driver.wall_us());
-        let engine = Engine::new(quorate_engine::Config::default()).unwrap();
         Self {
             store: MemoryStore::default(),
             policy,
             status: watch::Sender::default(),
-            driver,
-            engine,
+            driver: Driver::simulation(99, wall_us),
+            keys: Keys::default(),
+            engine: Engine::new(quorate_engine::Config::default()).unwrap(),
         }
     }
 
     /// Starts a copier, and kills it after this many seconds.
-    pub(super) async fn copy(&self, source: &Cluster, seconds: u64) {
+    pub(super) async fn copy(&self, source: &dyn Source, seconds: u64) {
         let Self { store, policy, status, driver, .. } = self;
         status.send_replace(CopyStatus::default());
-        let copier = Copier { source, store, policy: *policy, driver, status };
+        let copier = Copier { source, store, policy: policy.clone(), driver, status };
         timeout(Duration::from_secs(seconds), Box::pin(copier.run())).await.unwrap_err();
     }
 
-    pub(super) async fn archive(&self) -> Archive<'_> {
-        let (cluster, catalog) = Catalog::list(&self.store).await.unwrap().pop_first().unwrap();
-        Archive { store: &self.store, cluster, catalog }
+    pub(super) async fn reader(&self) -> Reader<'_> {
+        Reader::open(&self.store, self.keys.clone(), "").await.unwrap()
     }
 
-    /// Extracts the state at `index`, and returns its hash.
-    pub(super) async fn extract(&self, index: u64) -> Result<[u8; 32], Error> {
-        let archive = self.archive().await;
-        let export = Replay::up_to(&archive, self, index).await?.export().await?;
+    pub(super) async fn newest(&self) -> Span {
+        self.reader().await.current().unwrap().newest().unwrap()
+    }
+
+    pub(super) async fn verify(&self, is_all: bool) -> Result<Verified> {
+        Box::pin(verify(&self.reader().await, self, Scope { is_all, replays: true })).await
+    }
+
+    /// Extracts a state, and returns its hash.
+    pub(super) async fn restore(&self, point: Point) -> Result<[u8; 32]> {
+        let reader = self.reader().await;
+        let (archive, index): (Archive<'_>, _) = reader.find(&point).await?;
+        let export = Box::pin(Replay::up_to(&archive, self, index)).await?.export().await?;
         assert!(export.is_hash_checked);
         Ok(export.hash)
+    }
+
+    pub(super) async fn extract(&self, index: u64) -> Result<[u8; 32], Error> {
+        Box::pin(self.restore(Point::Entry(index))).await
+    }
+
+    /// Returns the entries of a segment as a node sends them, which is also archive format 1.
+    pub(super) async fn plain_segment(cluster: &Cluster, path: &str) -> Segment {
+        let mut numbers = path.rsplit('/').next().unwrap().split('-').map(|it| it.parse().unwrap());
+        let (first, last): (u64, u64) = (numbers.next().unwrap(), numbers.next().unwrap());
+        let group = &cluster.hosts[&cluster.leader().await].group;
+        let LogPart::Entries(mut segment) = read_log(group, first).await.unwrap() else {
+            panic!("the leader lacks {path}")
+        };
+        segment.entries.retain(|it| it.entry.position.index <= last);
+        Segment { hash: group.apply_status().hash_at(last), ..segment }
     }
 
     /// Checks that the extracted state has the hash that the nodes had at `index`.
