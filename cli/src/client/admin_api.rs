@@ -216,7 +216,6 @@ impl AdminClient {
         self.get("/v1/archive").await
     }
 
-    #[allow(dead_code, reason = "for `backup run` and `backup verify`")]
     pub(crate) async fn report_backup(&self, report: &BackupReport) -> Result<()> {
         let body = serde_json::to_vec(report).expect("the report can be written as JSON");
         self.request(Method::POST, "/v1/backup", body.into()).await.map(drop)

@@ -8,6 +8,7 @@ mod list;
 pub(crate) mod location;
 pub(crate) mod nodes;
 mod replay;
+mod report;
 mod restore;
 mod run;
 mod verify;

@@ -170,7 +170,13 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
     assert!(folder.path().join("archive/record").exists() && !folder.path().join("~").exists());
 
     let output = |arguments: &[&str]| at_home(arguments).args(["-o", "json"]).output().unwrap();
-    assert!(output(&["verify", "--no-replay"]).status.success());
+    assert!(output(&["verify", "--no-replay", "--endpoints", &dev.endpoint]).status.success());
+    let deadline = Instant::now() + DEADLINE;
+    let reports = || lines(&dev.run(&["cluster", "status", "-o", "json"]))[0]["backup"].clone();
+    while reports()["ok"] != true {
+        assert!(Instant::now() < deadline, "the nodes lack a report: {}", reports());
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
     assert_fails(&output(&["restore"]), 2, "is encrypted");
     let time = lines(&output(&["history", "-", "aa", "--key", "key"]))[0]["time"].clone();
     let restored = output(&["restore", "--key", "key", "--at", time.as_str().unwrap()]);

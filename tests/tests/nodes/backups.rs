@@ -433,7 +433,9 @@ async fn damaged_missing_and_foreign_objects_are_named() {
         (segment, Some(sound[&segments[0]].clone()), "was written as"),
         (
             segment,
-            changed(|segment| segment.entries.iter_mut().for_each(|it| it.entry.position.index += 9)),
+            changed(|segment| {
+                segment.entries.iter_mut().for_each(|it| it.entry.position.index += 9)
+            }),
             "has the entries",
         ),
         (segment, changed(skip), "other data"),

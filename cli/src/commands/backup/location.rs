@@ -77,6 +77,15 @@ pub(crate) fn open(
     Ok(Box::new(open_directory(&path).map_err(|error| unreachable(location, &error))?))
 }
 
+/// Returns one spelling for all that name the same archive.
+pub(super) fn full_name(location: &str) -> String {
+    let directory = path_of(location).filter(|_| !location.starts_with("s3://"));
+    let directory =
+        directory.and_then(|it| it.canonicalize().or_else(|_| std::path::absolute(it)).ok());
+    directory
+        .map_or_else(|| location.trim_end_matches('/').to_owned(), |it| it.display().to_string())
+}
+
 /// Expands `~`, which a shell leaves in quotes, after `--to=`, and in a file of variables.
 fn path_of(location: &str) -> Option<PathBuf> {
     match Path::new(location).strip_prefix("~") {

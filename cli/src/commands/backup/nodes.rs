@@ -49,6 +49,11 @@ impl Nodes {
         Ok(self.admins.borrow().clone())
     }
 
+    /// Returns the options, with the endpoints of all known members.
+    pub(super) fn options(&self) -> GlobalArgs {
+        self.options.borrow().clone()
+    }
+
     fn timeout(&self) -> Duration {
         self.options.borrow().timeout
     }
@@ -82,7 +87,7 @@ impl Nodes {
 #[async_trait(?Send)]
 impl Source for Nodes {
     async fn connect(&self) -> Result<Contact> {
-        let options = self.options.borrow().clone();
+        let options = self.options();
         let survey = Survey::take(&options, Instant::now() + SURVEY_TIME).await;
         self.surveyed_at.set(Instant::now());
         let mut survey = survey.map_err(|error| Error::Cluster(error.message()))?;

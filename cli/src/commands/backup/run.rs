@@ -18,8 +18,8 @@ use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::CLASSIC_CONTENT_TYPE;
 use tokio::sync::watch;
 
-use super::location;
 use super::nodes::Nodes;
+use super::{location, report};
 use crate::client::identity;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
@@ -137,6 +137,7 @@ pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
         Copier { source: &nodes, store: &*store, policy, driver: &driver, status: &status };
     tokio::select! {
         never = copier.run() => match never {},
+        never = report::follow(&args.to, status.subscribe(), &driver, || nodes.options()) => match never {},
         () = signals.next_stop() => Ok(Exit::OK),
     }
 }

@@ -6,10 +6,12 @@ use clap::Args;
 use humantime_serde::re::humantime::parse_duration;
 use quorate_backup::time::{show, show_duration};
 use quorate_backup::{Scope, Verified};
+use quorate_node::admin::BackupReportKind;
 use serde::Serialize;
 
 use super::location::ArchiveArgs;
 use super::replay::{ThisHost, now_us};
+use super::report::{self, Finding};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
@@ -58,11 +60,23 @@ struct VerifyOutput {
     gaps: usize,
     /// Time for which the archive may lack commands.
     age_seconds: u64,
+    /// The warning that a newer timeline exists.
+    #[serde(skip)]
+    unchecked: Option<String>,
 }
 
 pub(crate) async fn run(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result {
-    let (_, output) = verify(args, options).await?;
-    print_result(&output, VerifyOutput::text, options)
+    let result = verify(args, options).await;
+    if let Some(location) = args.archive.location().filter(|_| options.endpoints_given) {
+        let restorable =
+            result.as_ref().ok().map(|(it, _)| (it.timeline, it.from_us, it.complete_us));
+        // An old timeline may have the id of the present cluster.
+        let problem =
+            result.as_ref().map_or_else(|it| Some(it.message()), |it| it.1.unchecked.clone());
+        let finding = Finding { restorable, problem };
+        report::send(BackupReportKind::Verification, location, finding, options).await;
+    }
+    print_result(&result?.1, VerifyOutput::text, options)
 }
 
 async fn verify(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result<(Verified, VerifyOutput)> {
@@ -71,8 +85,11 @@ async fn verify(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result<(Verifi
     let scope = Scope { is_all: args.all, replays: !args.no_replay };
     let verified = quorate_backup::verify(&reader, &ThisHost::new(options)?, scope).await?;
     let (timeline, age) = (verified.timeline, began_us.abs_diff(verified.complete_us));
-    if let Some(next) = reader.successor(timeline) {
-        tracing::warn!("timeline {next} has replaced {timeline}, and is not checked");
+    let successor = reader.successor(timeline);
+    let unchecked = successor
+        .map(|next| format!("timeline {next} has replaced {timeline}, and is not checked"));
+    if let Some(text) = &unchecked {
+        tracing::warn!("{text}");
     }
     let age = Duration::from_micros(age);
     if age > args.max_age.unwrap_or(USUAL_AGE_MAX) {
@@ -94,6 +111,7 @@ async fn verify(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result<(Verifi
         snapshots: verified.snapshots,
         gaps: reader.losses().len(),
         age_seconds: age.as_secs(),
+        unchecked,
     };
     Ok((verified, output))
 }
