@@ -73,6 +73,9 @@ const STEPS: [(Step, u64); 12] = [
     (Step::EmptyArchive, 1),
 ];
 
+/// The first of [`STEPS`] leave the archive alone.
+const HARMLESS_STEPS: usize = 9;
+
 /// The node at the address that the copiers know.
 #[derive(Default)]
 struct Address(RefCell<Option<Rc<Host>>>);
@@ -426,9 +429,11 @@ impl World {
         sleep(SETTLE_TIME).await;
         self.check(true, false).await;
         for number in 1..=steps {
-            let mut rest = self.below(STEPS.iter().map(|(_, weight)| weight).sum());
+            // Damage excuses a red signal, and so would hide the faults of a history.
+            let allowed = if number > steps / 2 { &STEPS } else { &STEPS[..HARMLESS_STEPS] };
+            let mut rest = self.below(allowed.iter().map(|(_, weight)| weight).sum());
             let chosen =
-                STEPS.iter().find(|it| rest.checked_sub(it.1).map(|left| rest = left).is_none());
+                allowed.iter().find(|it| rest.checked_sub(it.1).map(|left| rest = left).is_none());
             let (step, is_settled) = (chosen.unwrap().0, self.below(3) > 0);
             println!(
                 "{number}: {step:?}, settles: {is_settled}, copiers: {}",
