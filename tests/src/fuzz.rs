@@ -1,4 +1,4 @@
-//! Checks of the decoders. The targets in `fuzz/`, their corpora and property tests run them.
+//! Checks of the decoders. The targets in `tools/fuzz/`, their corpora and property tests run them.
 
 pub mod curve;
 pub mod entry;

@@ -1,4 +1,4 @@
-//! Runs the code of the fuzz targets on the inputs in `fuzz/corpus`.
+//! Runs the code of the fuzz targets on the inputs in `tools/fuzz/corpus`.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::typescript::{number, probe};
 
 /// Runs `body` on each input of a corpus: one line of hexadecimal digits per input.
 fn replay(target: &str, mut body: impl FnMut(&[u8])) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/fuzz/corpus");
     let corpus = fs::read_to_string(folder.join(target).with_extension("hex")).unwrap();
     assert!(corpus.lines().count() >= 10, "{target}");
     for line in corpus.lines() {

@@ -8,7 +8,7 @@ use quorate_toolchain::process;
 
 pub(crate) fn root() -> PathBuf {
     let xtask = Path::new(env!("CARGO_MANIFEST_DIR"));
-    xtask.parent().expect("xtask is a folder of the workspace").to_path_buf()
+    xtask.ancestors().nth(2).expect("xtask is in tools/ of the workspace").to_path_buf()
 }
 
 pub(crate) fn target_dir() -> PathBuf {

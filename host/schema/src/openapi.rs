@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn document_has_all_that_a_worker_needs() {
-        let module = include_bytes!("../../modules/prebuilt/work-queue.wasm");
+        let module = include_bytes!("../../../modules/prebuilt/work-queue.wasm");
         let document = Schema::of_module(module).ok().flatten().expect("it has a schema").openapi();
         let post = |path: &str| &document["paths"][path]["post"];
         let parameters = |path| {

@@ -110,9 +110,9 @@ impl Bench {
     /// Activates the module, and creates the sessions.
     fn start(&mut self, module: Option<&[u8]>) -> Result<()> {
         let built_in: &[u8] = match self.work {
-            Work::Counter => include_bytes!("../../modules/prebuilt/counter.wasm"),
-            Work::KvSet | Work::KvGet => include_bytes!("../../modules/prebuilt/kv.wasm"),
-            Work::Queue => include_bytes!("../../modules/prebuilt/work-queue.wasm"),
+            Work::Counter => include_bytes!("../../../modules/prebuilt/counter.wasm"),
+            Work::KvSet | Work::KvGet => include_bytes!("../../../modules/prebuilt/kv.wasm"),
+            Work::Queue => include_bytes!("../../../modules/prebuilt/work-queue.wasm"),
         };
         self.machine.start(module.unwrap_or(built_in))?;
         let sessions = (0..=WORKER).map(|session| {

@@ -37,7 +37,7 @@ impl Routes for Restate {
 }
 
 impl System for Restate {
-    const INSTALL: &str = "install Node.js 22 or later, and run `npm ci` in bench/restate";
+    const INSTALL: &str = "install Node.js 22 or later, and run `npm ci` in tools/bench/restate";
     const JIT_TIME: Duration = Duration::from_secs(4);
 
     fn command(n: usize, servers: &[Addresses], folder: &Path) -> Result<Command> {

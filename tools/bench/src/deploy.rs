@@ -12,7 +12,7 @@ use crate::module_versions::enlarge;
 use crate::timeline::{Timeline, Window};
 use crate::{cluster, load};
 
-const KV: &[u8] = include_bytes!("../../modules/prebuilt/kv.wasm");
+const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
 /// Pause between windows, for work that the last deployment left.
 const PAUSE: Duration = Duration::from_millis(500);
 const DEPLOY_TIMEOUT: &str = "60s";
