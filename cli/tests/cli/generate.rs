@@ -1,4 +1,4 @@
-//! `quorate generate`, without a cluster. `tests/tests/cluster/interop/` compiles and runs the clients.
+//! `quorate generate`, without a cluster. `tests/cluster/interop/` compiles and runs the clients.
 
 use std::process::{Command, Output};
 

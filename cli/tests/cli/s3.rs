@@ -1,6 +1,6 @@
 //! The variables for S3, against one server on loopback that plays S3, the services for credentials, and a proxy.
 //!
-//! A real server is in tests/tests/cluster/production/backup.rs.
+//! A real server is in tests/cluster/production/backup.rs.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex};

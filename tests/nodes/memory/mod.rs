@@ -39,7 +39,7 @@ pub use faults::ModuleFaults;
 pub use network::MemoryNetwork;
 pub use start::{admin_address, client_endpoint, node_name};
 
-pub const KV: &[u8] = include_bytes!("../../../../modules/prebuilt/kv.wasm");
+pub const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
 
 /// Longest time to wait, in virtual time.
 const DEADLINE: Duration = Duration::from_secs(600);

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use crate::command_line::stdout;
 
 fn unpack(archive: &str) -> TempDir {
-    let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/releases/data");
+    let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/releases/data");
     let data = tempfile::tempdir().unwrap();
     let mut tar = Command::new("tar");
     tar.arg("-xJf").arg(archives.join(format!("{archive}.tar.xz"))).current_dir(&data);

@@ -74,7 +74,7 @@ impl Site {
         fs::create_dir(&programs).unwrap();
         symlink(program, programs.join("quorate")).unwrap();
         for name in ["ssh", "scp"] {
-            let stand_in = sources.join("tests/cluster/production").join(name);
+            let stand_in = sources.join("cluster/production").join(name);
             symlink(stand_in, programs.join(name)).unwrap();
         }
         let site = Self { servers, folder };

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use crate::trace::{Party, Trace};
 
 /// The module of every simulation.
-pub const PROBE: &[u8] = include_bytes!("../../../modules/prebuilt/probe.wasm");
+pub const PROBE: &[u8] = include_bytes!("../../modules/prebuilt/probe.wasm");
 /// Number of versions to deploy. The small number causes repeated deployments. Version 0 has the
 /// state version of the genesis module, each other version has its own. The migration to the last
 /// version fails.

@@ -27,7 +27,7 @@ pub(crate) async fn drive(set_up: fn() -> Result<Environment>, driver: &str) {
         let (server, mut events) =
             ZmtpServer::bind(address, Config::default(), receiver, Spawner::current()).unwrap();
         let mut command = environment.command();
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/interop");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/interop");
         command
             .arg(folder.join(driver))
             .arg(format!("tcp://{}", server.local_address()))

@@ -45,7 +45,7 @@ async fn run_in_browser(scenario: &str, module: &str) {
     });
 
     let mut command = environment.command();
-    command.arg(in_repository("tests/tests/cluster/console/browser.js"));
+    command.arg(in_repository("tests/cluster/console/browser.js"));
     command.args([scenario, &setting.to_string()]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut browser = Process(command.spawn().unwrap());
     let mut answers = browser.0.stdin.take().unwrap();

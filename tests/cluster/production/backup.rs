@@ -18,7 +18,7 @@ use super::{Site, commands};
 use crate::network::connect;
 
 const BACKUP_SERVER: usize = 5;
-const KV: &[u8] = include_bytes!("../../../../modules/prebuilt/kv.wasm");
+const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
 /// An empty custom section with the name `x`. It gives a module another hash.
 const CUSTOM_SECTION: &[u8] = b"\0\x02\x01x";
 
@@ -79,7 +79,7 @@ fn seaweedfs() -> Result<PathBuf> {
 
 /// Returns the `backup.env` of the manual, for the S3 server of the test.
 fn variables() -> String {
-    let page = include_str!("../../../../docs/production.md");
+    let page = include_str!("../../../docs/production.md");
     let file = page.split("```ini\n").nth(1).unwrap().split("```").next().unwrap();
     let file = file.replace("_ID=...", "_ID=backup").replace("_KEY=...", "_KEY=secret");
     file + "AWS_ENDPOINT_URL=http://10.0.0.5:8333\n"

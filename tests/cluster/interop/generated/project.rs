@@ -9,8 +9,7 @@ use tempfile::TempDir;
 
 use super::super::environment::Environment;
 
-pub(super) const SOURCES: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/interop/generated");
+pub(super) const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/interop/generated");
 
 pub(super) struct Project {
     directory: TempDir,
