@@ -40,7 +40,7 @@ struct TemplateSource {
 const TEMPLATES: [TemplateSource; 6] = [
     TemplateSource {
         name: "counter",
-        directory: "counter",
+        directory: "built-in/counter",
         description: "A counter",
         json: [r#"{"add":5}"#, "null"],
         module: "Counter",
@@ -48,7 +48,7 @@ const TEMPLATES: [TemplateSource; 6] = [
     },
     TemplateSource {
         name: "kv",
-        directory: "kv-template",
+        directory: "templates/kv",
         description: "A key-value store with watches",
         json: [r#"{"set":{"key":"a","value":"1"}}"#, r#"{"get":{"key":"a"}}"#],
         module: "Kv",
@@ -56,7 +56,7 @@ const TEMPLATES: [TemplateSource; 6] = [
     },
     TemplateSource {
         name: "seats",
-        directory: "seats",
+        directory: "templates/seats",
         description: "Seat reservations with holds that expire",
         json: [r#"{"hold":{"seat":"A1"}}"#, r#"{"seat":{"seat":"A1"}}"#],
         module: "Seats",
@@ -64,7 +64,7 @@ const TEMPLATES: [TemplateSource; 6] = [
     },
     TemplateSource {
         name: "work-queue",
-        directory: "work-queue-template",
+        directory: "templates/work-queue",
         description: "A queue of jobs, each done by a client that can do it",
         json: [r#"{"submit":{"capability":"resize=v1","payload":"..."}}"#, r#""totals""#],
         module: "WorkQueue",
@@ -72,7 +72,7 @@ const TEMPLATES: [TemplateSource; 6] = [
     },
     TemplateSource {
         name: "ledger",
-        directory: "ledger",
+        directory: "templates/ledger",
         description: "Accounts with transfers, holds, statements and payouts",
         json: [r#"{"open":{"account":"ann"}}"#, r#"{"balance":{"account":"ann"}}"#],
         module: "Ledger",
@@ -80,7 +80,7 @@ const TEMPLATES: [TemplateSource; 6] = [
     },
     TemplateSource {
         name: "empty",
-        directory: "empty",
+        directory: "templates/empty",
         description: "A replicated state machine",
         json: [r#""nothing""#, r#""now""#],
         module: "StateMachine",
@@ -256,7 +256,8 @@ impl Embedder<'_> {
 
         // A new module is named after its crate.
         let name_option = format!("name = {name:?},");
-        let crate_name = format!("quorate_module_{}", template.directory.replace('-', "_"));
+        let package = manifest.lines().find_map(|line| line.strip_prefix("name = "));
+        let crate_name = package.expect("a crate has a name").trim_matches('"').replace('-', "_");
         let mut has_name = false;
         let mut entries = String::new();
         let manifest = self.write(&format!("{folder}/Cargo.toml"), &generated.manifest);
@@ -267,7 +268,7 @@ impl Embedder<'_> {
             let text = text.replace(&format!("    {name_option}\n"), "");
             let text = text.replace(&format!("{name_option} "), "").replace(&crate_name, "@crate@");
             // `quorate module build` writes the module to this path.
-            let text = text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm");
+            let text = text.replace(&format!("/../../prebuilt/{name}.wasm"), "/target/@name@.wasm");
             let included = self.write(&format!("{folder}/{file}"), &text);
             entries += &format!("        ({file:?}, {included}),\n");
         }

@@ -9,12 +9,12 @@ import { inRepository, quorate } from "./cli.ts";
 
 const WORKER = { payouts: "v1", "quorate.client": "payouts" };
 const RUST = {
-  module: JSON.parse(quorate("module", "build", inRepository("modules/ledger"), "-o", "json")).path,
+  module: JSON.parse(quorate("module", "build", inRepository("modules/templates/ledger"), "-o", "json")).path,
 };
 const TYPESCRIPT = {};
 
 test("the counter passes the script of the one in Rust", () => {
-  const script = inRepository("modules/counter/behaviour.jsonl");
+  const script = inRepository("modules/built-in/counter/behaviour.jsonl");
   const lines = quorate(
     "module",
     "run",

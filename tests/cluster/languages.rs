@@ -13,7 +13,7 @@ const MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules");
 
 /// Runs the script of the counter in Rust. Returns the result of each step, without the reason of a failure.
 fn results(module: &Path) -> Vec<String> {
-    let script = Path::new(MODULES).join("counter/behaviour.jsonl");
+    let script = Path::new(MODULES).join("built-in/counter/behaviour.jsonl");
     let mut command = Command::new(quorate_binary(Profile::current()).unwrap());
     command.args(["module", "run", "-o", "json", "--script"]).arg(script).arg(module);
     let output = command.output().unwrap();
@@ -33,7 +33,7 @@ fn results(module: &Path) -> Vec<String> {
 fn check(folder: &str, set_up: fn() -> Result<Environment>, compiler: fn(&Environment) -> Command) {
     let Some(environment) = Environment::install(set_up, folder) else { return };
     let build = tempfile::tempdir().unwrap();
-    for file in fs::read_dir(Path::new(MODULES).join(folder)).unwrap() {
+    for file in fs::read_dir(Path::new(MODULES).join("examples").join(folder)).unwrap() {
         let file = file.unwrap().path();
         if file.is_file() {
             fs::copy(&file, build.path().join(file.file_name().unwrap())).unwrap();

@@ -46,7 +46,7 @@ const STORES: &str =
 #[test]
 fn counter_in_c_passes_the_script_of_the_counter_in_rust() {
     let counter = prebuilt("counter");
-    let script = counter.parent().unwrap().join("../counter/behaviour.jsonl");
+    let script = counter.parent().unwrap().join("../built-in/counter/behaviour.jsonl");
     let script = fs::read_to_string(script).unwrap();
     let mut stored = Vec::new();
     for module in ["counter", "counter-c"] {

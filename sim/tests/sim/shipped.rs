@@ -16,7 +16,8 @@ fn shipped(module: &str) -> Vec<u8> {
 }
 
 fn script_of(module: &str) -> String {
-    fs::read_to_string(modules().join(format!("{module}/behaviour.jsonl"))).unwrap()
+    let parent = if module == "probe" { modules() } else { modules().join("built-in") };
+    fs::read_to_string(parent.join(module).join("behaviour.jsonl")).unwrap()
 }
 
 fn run(builder: Builder, code: &[u8], script: &str) -> Result<ScriptReport, Box<ScriptError>> {

@@ -68,7 +68,7 @@ fn build(clang: &Path) -> Result<PathBuf> {
     let folder = workspace::target_dir().join("guest-c");
     fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
     let built = folder.join(format!("{MODULE}.wasm"));
-    let source = workspace::root().join("modules/counter-c/counter.c");
+    let source = workspace::root().join("modules/examples/counter-c/counter.c");
     let mut compiler = Command::new(clang);
     compiler.args(OPTIONS).arg("-o").arg(&built).arg(source);
     process::run(&mut compiler)?;

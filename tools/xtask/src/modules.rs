@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{module_c, workspace};
 
-/// Folders of the modules in `modules/`. The package of `NAME` is `quorate-module-NAME`.
+/// The prebuilt modules in Rust. The package of `NAME` is `quorate-module-NAME`.
 const MODULES: [&str; 4] = ["counter", "kv", "probe", "work-queue"];
 
 /// Environment variable that tells tests to fail, not to skip, if there is no compiler for modules.
@@ -51,12 +51,13 @@ pub(crate) fn check_sources() -> Result<()> {
 /// Returns a digest of the prebuilt modules and of their sources.
 fn sources_digest() -> Result<String> {
     let root = workspace::root();
-    let mut files = ["prebuilt/SHA256SUMS", "counter-c/counter.c", "counter-c/quorate.h"]
-        .map(|file| root.join("modules").join(file))
-        .to_vec();
+    let mut files =
+        ["prebuilt/SHA256SUMS", "examples/counter-c/counter.c", "examples/counter-c/quorate.h"]
+            .map(|file| root.join("modules").join(file))
+            .to_vec();
     add_files(&root.join("guest-sdk"), &mut files)?;
     for module in MODULES {
-        add_files(&root.join("modules").join(module), &mut files)?;
+        add_files(&sources_dir(module), &mut files)?;
     }
     files.sort();
     let mut hasher = Sha256::new();
@@ -152,7 +153,7 @@ pub(crate) fn compare(module: &str, script: &str, built: &Path) -> Result<()> {
         bail!("SHA256SUMS has another digest for {module}");
     }
     let command = if module == script { "modules" } else { "module-c" };
-    let script = workspace::root().join(format!("modules/{script}/behaviour.jsonl"));
+    let script = sources_dir(script).join("behaviour.jsonl");
     build_tools()?;
     let program = workspace::target_dir().join("debug/examples/compare_modules");
     let compared = process::read(Command::new(program).args([script.as_path(), &prebuilt, built]))
@@ -161,6 +162,11 @@ pub(crate) fn compare(module: &str, script: &str, built: &Path) -> Result<()> {
         })?;
     println!("{module}: {}", compared.trim_end());
     Ok(())
+}
+
+fn sources_dir(module: &str) -> PathBuf {
+    let parent = if module == "probe" { "modules" } else { "modules/built-in" };
+    workspace::root().join(parent).join(module)
 }
 
 fn prebuilt_dir() -> PathBuf {

@@ -145,7 +145,7 @@ fn example_of_a_module_works() {
 fn module_of_the_readme_is_a_part_of_the_counter() {
     let blocks = code_blocks(&document("README.md"));
     let module = blocks.iter().find(|block| block.kind == "rust").unwrap();
-    let counter = document("modules/counter/src/lib.rs");
+    let counter = document("modules/built-in/counter/src/lib.rs");
     let mut lines = counter.lines();
     for shown in module.text.lines() {
         assert!(lines.any(|line| line.starts_with(shown)), "the counter lacks {shown:?}");

@@ -14,7 +14,7 @@ use super::project::{Project, SOURCES, succeed};
 use super::urls;
 
 fn ledger() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules/ledger")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../modules/templates/ledger")
 }
 
 /// Builds the module, and returns its file.

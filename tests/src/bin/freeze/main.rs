@@ -145,7 +145,8 @@ fn modules(release: &Release) -> Result<()> {
     for name in ["counter", "counter-c", "kv", "probe", "work-queue"] {
         release.write(&format!("modules/{name}.wasm"), read(format!("prebuilt/{name}.wasm"))?)?;
         if name != "counter-c" {
-            let script = read(format!("{name}/behaviour.jsonl"))?;
+            let script = format!("{name}/behaviour.jsonl");
+            let script = read(format!("built-in/{script}")).or_else(|_| read(script))?;
             release.write(&format!("modules/{name}.jsonl"), script)?;
         }
     }

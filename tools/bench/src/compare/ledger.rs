@@ -17,7 +17,7 @@ const INSUFFICIENT_FUNDS: u32 = 4;
 pub(super) fn build(quorate: &Path) -> Result<PathBuf> {
     let mut command = Command::new(quorate);
     command.args(["module", "build", "--output", "json"]).stderr(Stdio::inherit());
-    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../modules/ledger"));
+    command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../modules/templates/ledger"));
     let output = command.output().with_context(|| format!("run {command:?}"))?;
     let json = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "cannot build the ledger: {json}");

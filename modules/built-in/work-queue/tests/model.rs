@@ -31,7 +31,7 @@ fn queue_behaves_like_the_model() {
 #[ignore = "soak"]
 fn queue_in_webassembly_behaves_like_the_model() {
     compare(20, || {
-        Sim::wasm(concat!(env!("CARGO_MANIFEST_DIR"), "/../prebuilt/work-queue.wasm")).unwrap()
+        Sim::wasm(concat!(env!("CARGO_MANIFEST_DIR"), "/../../prebuilt/work-queue.wasm")).unwrap()
     });
 }
 
