@@ -4,7 +4,7 @@ mod slug;
 
 use std::io::{self, Write as _};
 
-use quorate_node::admin::{ApiError, ErrorBody, ErrorCode};
+use quorate_admin_api::{ApiError, ErrorBody, ErrorCode};
 use quorate_node::config;
 
 pub(crate) use self::slug::{Slug, page_of, page_of_rule};

@@ -7,7 +7,7 @@ pub(crate) mod converter;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_node::admin::ARGUMENT_BYTES_MAX;
+use quorate_admin_api::ARGUMENT_BYTES_MAX;
 use serde_json::value::RawValue;
 
 use self::by_name::begin_with_name;

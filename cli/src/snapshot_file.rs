@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 
+use quorate_admin_api::data::ModuleData;
 use quorate_core::codec::Record as _;
 use quorate_core::context::MODULE_DATA;
 use quorate_core::memory::InMemoryState;
@@ -14,7 +15,6 @@ use quorate_core::snapshot::{
 };
 use quorate_core::state::Visit;
 use quorate_core::{keys, query};
-use quorate_node::data::ModuleData;
 
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;

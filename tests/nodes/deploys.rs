@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use memory::{Cluster, wait_until};
 use modules::{active_module, at_leader, hash, request, success, tally_cluster, wait_until_ready};
+use quorate_admin_api::ActivationOutcome;
 use quorate_core::module::ModuleHash;
 use quorate_core::query;
 use quorate_core::stored_modules;
-use quorate_node::modules::{ActivationOutcome, ActivationRequest, Quorum};
+use quorate_node::modules::{ActivationRequest, Quorum};
 use quorate_raft::types::NodeId;
 use quorate_tests::tally::Tally;
 

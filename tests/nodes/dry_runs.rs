@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use memory::{ClientConnection, Cluster, ModuleFaults};
+use quorate_admin_api::{DryRunReport, MigrationOutcome, Mode, Transition};
 use quorate_core::stored_modules::hash_of;
-use quorate_node::admin::{MigrationOutcome, Transition};
-use quorate_node::modules::{DryRunReport, Mode, ModuleManager};
+use quorate_node::modules::ModuleManager;
 use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
 use quorate_tests::tally::{PANICS, Tally, counted};
 

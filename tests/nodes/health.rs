@@ -118,7 +118,7 @@ async fn leader_that_refuses_new_sessions_is_unhealthy_and_still_leads() {
     let (mut client, _) = cluster.create_session().await;
     let set_limit = async |sessions| {
         let set = [("sessions-max".to_owned(), sessions)].into();
-        host.group.set_limits(quorate_node::admin::LimitChanges { set }).await.unwrap();
+        host.group.set_limits(quorate_admin_api::LimitChanges { set }).await.unwrap();
     };
     set_limit(1).await;
     wait_until("the metric shows it", || host.metrics.refuses_clients.get() == 1).await;

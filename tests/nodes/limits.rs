@@ -5,9 +5,9 @@ use crate::memory;
 use std::collections::BTreeMap;
 
 use memory::{Cluster, Host, admin_address, done, set, wait_until};
+use quorate_admin_api::LimitChanges;
 use quorate_core::limits::Limits;
 use quorate_core::query;
-use quorate_node::admin::LimitChanges;
 use quorate_protocol::v2::Outcome;
 
 fn limits(host: &Host) -> Limits {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use memory::steps::{CURSOR, FIRST, NO_CURSOR, StepModule, step_module};
 use memory::{ClientConnection, Cluster, Host, NODES, limits, wait_until};
+use quorate_admin_api::{ActivationOutcome, MigrationOutcome, Mode, Transition};
 use quorate_core::entry::{CHUNK_BYTES_MAX, Operation};
 use quorate_core::module::ModuleHash;
 use quorate_core::records::NotActivated;
@@ -16,8 +17,7 @@ use quorate_core::result::{OperationResult, Refusal};
 use quorate_core::state::{Order, StateView as _, Visit};
 use quorate_core::{query, stored_modules};
 use quorate_gateway::genesis::Genesis;
-use quorate_node::admin::{MigrationOutcome, Transition};
-use quorate_node::modules::{ActivationOutcome, ActivationRequest, Error, LogSelection, Mode};
+use quorate_node::modules::{ActivationRequest, Error, LogSelection};
 use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
 use quorate_storage::memory_disk::MemoryDisk;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use memory::{ClientConnection, Cluster, Host, admin_address, wait_until};
+use quorate_admin_api::{ActivationOutcome, Mode};
 use quorate_core::entry::Operation;
 use quorate_core::module::{
     Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
@@ -13,8 +14,7 @@ use quorate_core::module::{
 use quorate_core::state::{Fault, Order, StateView as _, Visit};
 use quorate_core::{keys, query, stored_modules};
 use quorate_node::modules::{
-    ActivatedModule, ActivationOutcome, ActivationRequest, Error, LogLine, Mode, ModuleLogEvent,
-    ModuleManager, Quorum,
+    ActivatedModule, ActivationRequest, Error, LogLine, ModuleLogEvent, ModuleManager, Quorum,
 };
 use quorate_protocol::v2::Outcome;
 use quorate_raft::NotLeader;

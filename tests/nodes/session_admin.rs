@@ -5,7 +5,8 @@ use crate::memory;
 use memory::{
     ClientConnection, Cluster, Host, SessionCredentials, admin_address, done, nonce, set, watch,
 };
-use quorate_node::admin::{HttpError, SessionInfo};
+use quorate_admin_api::SessionInfo;
+use quorate_node::admin::HttpError;
 use quorate_protocol::v1;
 use quorate_protocol::v2::{ClientMessage, RejectReason, ServerMessage, SessionCloseReason};
 use quorate_protocol::{Capabilities, CreationKey, SessionId};

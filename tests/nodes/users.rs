@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use quorate_admin_api::Mode;
 use quorate_core::stored_modules::hash_of;
 use quorate_core::user::idempotency_key;
 use quorate_gateway::client_socket::Caller;
-use quorate_node::modules::Mode;
 use quorate_protocol::v2::{KeyLifetime, Outcome, ServerMessage, SessionCloseReason, UserMessage};
 use quorate_tests::tally::with_version;
 use quorate_tests::till::till;

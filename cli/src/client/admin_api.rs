@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
-use quorate_backup::ClusterId;
-use quorate_node::admin::{
+use quorate_admin_api::compat::VIEW_PATH;
+use quorate_admin_api::{
     ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport, CheckReport, ClosedSession,
-    Collections, ConversionRequest, ConversionResponse, DataAt, Done, Drain, Entries,
-    EntrySelection, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus, ModuleLines,
+    Collections, ConversionRequest, ConversionResponse, DataAt, Done, Drain, DryRunReport, Entries,
+    EntrySelection, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines,
     ModuleOverview, NewMember, SessionInfo, SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
 };
-use quorate_node::compat::VIEW_PATH;
-use quorate_node::modules::{DryRunReport, Mode};
+use quorate_backup::ClusterId;
 use quorate_protocol::SessionId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

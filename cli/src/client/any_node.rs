@@ -1,6 +1,6 @@
 //! Requests that every node can serve. They go to the next node if one does not answer.
 
-use quorate_node::admin::{ErrorBody, ErrorCode};
+use quorate_admin_api::{ErrorBody, ErrorCode};
 use tokio::time::Instant;
 
 use super::admin_api::AdminClient;

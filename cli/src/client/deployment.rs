@@ -5,12 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use futures::future::join_all;
-use quorate_core::stored_modules::{chunks, hash_of};
-use quorate_node::admin::{
-    ActivationOptions, ActivationOutcome, CheckReport, DataCheckReport, MemberInfo, ModuleOverview,
-    UploadedModuleInfo,
+use quorate_admin_api::{
+    ActivationOptions, ActivationOutcome, CheckReport, DataCheckReport, MemberInfo, Mode,
+    ModuleOverview, UploadedModuleInfo,
 };
-use quorate_node::modules::Mode;
+use quorate_core::stored_modules::{chunks, hash_of};
 use quorate_schema::{Change, Impact, Interface, Schema};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};

@@ -7,10 +7,10 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use quorate_admin_api::{ApiError, ErrorBody};
 use quorate_client::connect_tcp;
-use quorate_node::admin::{ApiError, ErrorBody};
-use quorate_node::error_chain::ErrorChain;
 use quorate_raft::network::tls::is_refused_certificate;
+use quorate_runtime::error_chain::ErrorChain;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout_at};
 

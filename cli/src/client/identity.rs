@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use quorate_admin_api::{ErrorBody, ErrorCode};
 use quorate_client::{Client, ClientBuilder, CurveTransport};
-use quorate_node::admin::{ErrorBody, ErrorCode};
 use quorate_raft::network::tls::{ANY_NODE, Tls};
 use quorate_zmtp::ProtocolError;
 use tokio::io::{AsyncRead, AsyncWrite};

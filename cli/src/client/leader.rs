@@ -1,6 +1,6 @@
 //! Requests that only the leader can serve. They follow the leader when it changes.
 
-use quorate_node::admin::{ErrorBody, ErrorCode};
+use quorate_admin_api::{ErrorBody, ErrorCode};
 use tokio::time::{Duration, Instant, sleep};
 
 use super::admin_api::AdminClient;

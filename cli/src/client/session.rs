@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use quorate_admin_api::PayloadKind;
 use quorate_client::{
     AttemptError, CallError, CallRejection, Client, ClientBuilder, ConnectError, NotAppliedReason,
     SessionEndReason,
 };
 use quorate_core::module::Trap;
-use quorate_node::admin::PayloadKind;
 use quorate_protocol::v2::RejectReason;
 use tokio::time::Instant;
 

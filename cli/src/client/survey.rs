@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_node::admin::Status;
+use quorate_admin_api::Status;
 use quorate_protocol::NodeId;
 use quorate_protocol::v2::Member;
 use tokio::time::Instant;

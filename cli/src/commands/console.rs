@@ -24,7 +24,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use quorate_node::admin::ApiError;
+use quorate_admin_api::ApiError;
 use quorate_protocol::v2::Member;
 use serde_json::json;
 use serde_json::value::RawValue;

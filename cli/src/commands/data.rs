@@ -34,7 +34,7 @@ pub(crate) fn run(command: &DataCommand, options: &GlobalArgs) -> Result {
 }
 
 fn parse_collection(name: &str) -> Result<String, String> {
-    quorate_node::data::collection_prefix(name).map(|_| name.to_owned())
+    quorate_admin_api::data::collection_prefix(name).map(|_| name.to_owned())
 }
 
 /// A script must not take the empty output for a misspelled collection as its data.

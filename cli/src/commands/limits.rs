@@ -2,8 +2,8 @@
 
 use clap::{Args, Subcommand};
 use humantime_serde::re::humantime;
+use quorate_admin_api::{LimitChanges, LimitInfoUnit, LimitsInfo};
 use quorate_core::limits::{LIMIT_SPECS, LimitUnit};
-use quorate_node::admin::{LimitChanges, LimitInfoUnit, LimitsInfo};
 use quorate_node::config::Size;
 use tokio::time::Instant;
 

@@ -1,8 +1,8 @@
 //! `quorate query`: sends a query to the module.
 
 use clap::Args;
+use quorate_admin_api::PayloadKind;
 use quorate_client::StaleQueryError;
-use quorate_node::admin::PayloadKind;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, timeout_at};

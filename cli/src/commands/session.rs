@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use humantime_serde::re::humantime::format_duration;
-use quorate_node::admin::{PAGE_SESSIONS_MAX, SessionInfo, SessionPage};
+use quorate_admin_api::{PAGE_SESSIONS_MAX, SessionInfo, SessionPage};
 use quorate_protocol::SessionId;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -274,7 +274,8 @@ fn format_capabilities(session: &SessionInfo) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_node::admin::LiveSessionInfo;
+
+    use quorate_admin_api::LiveSessionInfo;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::time::{Duration, UNIX_EPOCH};
 
 use humantime_serde::re::humantime::format_rfc3339_millis;
+use quorate_admin_api::PayloadKind;
 use quorate_client::ServerRequest;
-use quorate_node::admin::PayloadKind;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_admin_api::PayloadKind;
 use quorate_client::{Client, ConnectionState, ServerRequests};
-use quorate_node::admin::PayloadKind;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};

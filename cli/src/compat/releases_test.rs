@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgAction, CommandFactory as _};
-use quorate_node::admin::ErrorBody;
+use quorate_admin_api::ErrorBody;
 
 use super::*;
 use crate::command_line::{Cli, Command};

@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_core::state::Fault;
 use quorate_gateway::genesis::UNREADABLE;
 use quorate_node::StartError;
-use quorate_node::error_chain::ErrorChain;
+use quorate_runtime::error_chain::ErrorChain;
 
 use crate::error::{CliError, Slug};
 use crate::exit_code::Exit;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::admin::PayloadKind;
+use quorate_admin_api::PayloadKind;
 use quorate_schema::{Field, Operation, Schema, Type};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::StatusCode;
-use quorate_node::admin::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
+use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! Formats a log line, panic or trap of a module.
 
-use quorate_node::admin::{LineKind, ModuleLine};
+use quorate_admin_api::{LineKind, ModuleLine};
 
 use crate::terminal::escape::one_line;
 

@@ -1,14 +1,13 @@
-//! Deprecated names of release 0.1.0, in the configuration and in the JSON of the admin API.
+//! Deprecated names of release 0.1.0, in the paths and the JSON of the admin API.
 //!
 //! A type with a renamed field has `#[serde(remote = "Self")]`, so that serde derives plain functions.
 //! The traits are implemented here, on top of these functions.
 
-use quorate_engine::MEMORY_BYTES_CEILING;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use serde_json::{Map, Value, json};
 
-use crate::admin::api::{
+use crate::{
     AnswerDifference, DryRunReport, LimitInfo, MigrationOutcome, ModuleActivation, ModuleOverview,
     ReplayReport, Status,
 };
@@ -16,21 +15,9 @@ use crate::admin::api::{
 /// Old name of `/v1/payloads/convert`.
 pub const VIEW_PATH: &str = "/v1/view";
 /// Old name of `/v1/modules/dry-run`.
-pub(crate) const PLAN_PATH: &str = "/v1/modules/plan";
+pub const PLAN_PATH: &str = "/v1/modules/plan";
 /// Path that skipped an operation on a running node.
-pub(crate) const SKIP_PATH: &str = "/v1/repair/skip";
-
-/// Renamed configuration keys: the table, the old name and the new name.
-pub(crate) const CONFIG_KEYS: &[(&str, &str, &str)] =
-    &[("raft", "checkpoint-interval", "consistency-check-interval")];
-
-/// Largest `genesis.memory-max` that a configuration may have. See [`usable_memory`].
-pub(crate) const MEMORY_MAX_GIB: u64 = 4;
-
-/// Lowers a `memory-max` of 0.1.0 to the memory that an instance can get.
-pub(crate) fn usable_memory(bytes: u64) -> u64 {
-    bytes.min(MEMORY_BYTES_CEILING)
-}
+pub const SKIP_PATH: &str = "/v1/repair/skip";
 
 /// Implements `Serialize`, so that each renamed field is written under both names.
 #[macro_export]
@@ -117,7 +104,7 @@ fn place(difference: &AnswerDifference) -> Option<(u64, u32)> {
 
 /// Turns the report of a dry run into the response of [`PLAN_PATH`]. Its readers need a place in each
 /// difference, and see a failure only in the outcome of the migration.
-pub(crate) fn into_plan(mut report: DryRunReport) -> DryRunReport {
+pub fn into_plan(mut report: DryRunReport) -> DryRunReport {
     if let Some(replay) = &mut report.replay {
         replay.differences.retain(|difference| place(difference).is_some());
     }
@@ -137,7 +124,7 @@ pub(crate) fn into_plan(mut report: DryRunReport) -> DryRunReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::api::{DataCheckReport, MigrationReport};
+    use crate::{DataCheckReport, MigrationReport};
 
     #[test]
     fn plan_shows_commands_with_their_place_and_unreadable_data_as_a_failure() {

@@ -8,7 +8,7 @@ mod reading;
 
 use serde::de::IgnoredAny;
 
-pub use crate::admin::{Entry, ValueFormat};
+use crate::{Entry, ValueFormat};
 pub use reading::{ModuleData, collections, entries};
 
 /// Stands for the collection of keys that belong to none. A module without the SDK may write any key.

@@ -32,7 +32,7 @@ macro_rules! codes {
     (refusals { $($refusal:ident = $refusal_text:literal,)* }
      uncertain { $($uncertain:ident = $uncertain_text:literal,)* }) => {
         /// The stable name of an error. Errors of modules have their own codes: see
-        /// `modules::Error::code`.
+        /// `modules::Error::code` of the node.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum ErrorCode {
             $($refusal,)*

@@ -4,10 +4,14 @@
 //! leaves out fields that have their default, and a node refuses fields that it does not know. A
 //! reader of a response ignores unknown fields. An enum in a response has a variant `Unknown`, for the
 //! values of later releases.
+//!
+//! This crate is internal: its API may change in any release.
 
 mod backup;
-mod data;
+pub mod compat;
+pub mod data;
 mod dry_run;
+mod entries;
 mod errors;
 mod limits;
 mod members;
@@ -16,12 +20,13 @@ mod payloads;
 mod sessions;
 mod snapshots;
 mod status;
+mod text;
 
 use std::fmt;
 
 pub use backup::*;
-pub use data::*;
 pub use dry_run::*;
+pub use entries::*;
 pub use errors::*;
 pub use limits::*;
 pub use members::*;
@@ -30,6 +35,7 @@ pub use payloads::*;
 pub use sessions::*;
 pub use snapshots::*;
 pub use status::*;
+pub use text::rfc3339;
 
 /// Displays each variant of these enums as its name in JSON.
 macro_rules! display_as_in_json {

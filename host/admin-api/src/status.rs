@@ -154,7 +154,7 @@ pub struct Health {
 }
 
 impl Health {
-    pub(crate) fn starting() -> Self {
+    pub fn starting() -> Self {
         Self { problem: Some("the node is still starting".to_owned()), ..Self::default() }
     }
 }

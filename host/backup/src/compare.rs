@@ -14,8 +14,8 @@ use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::{StateView, Value};
 use quorate_core::{keys, query, stored_modules};
 use quorate_engine::Engine;
-use quorate_http::stored_schema;
 use quorate_node::modules::{AddedFields, PayloadText, address_to};
+use quorate_schema::Schema;
 
 use crate::archive::Archive;
 use crate::error::{Error, Result};
@@ -196,7 +196,7 @@ impl Trial {
         self.write([(keys::module(hash), Some(record.to_bytes().into()))]);
         self.write((0..).zip(chunks).map(|(n, it)| (keys::module_chunk(hash, n), Some(it.into()))));
         let view = self.scratch.state.view();
-        let schemas = stored_schema(&*view, None)?.zip(stored_schema(&*view, Some(hash))?);
+        let schemas = Schema::stored(&*view, None)?.zip(Schema::stored(&*view, Some(hash))?);
         if let Some((old, new)) = schemas {
             self.added_fields = AddedFields::between(old.document(), new.document());
         }

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_node::admin::LogPart;
 use quorate_runtime::drive::{Driver, Instant};
+use quorate_storage::segment::LogPart;
 use tokio::sync::watch;
 
 use self::ledger::Ledger;

@@ -1,12 +1,12 @@
 //! Describes an operation of the log: when it ran, who sent it, and what it asked for.
 
+use quorate_admin_api::data::show_value;
 use quorate_core::entry::Operation;
 use quorate_core::keys::TimerEvent;
 use quorate_core::query;
 use quorate_core::records::CLIENT_CAPABILITY;
 use quorate_core::state::Fault;
 use quorate_engine::{Engine, PayloadKind};
-use quorate_node::data::show_value;
 use quorate_node::modules::PayloadText;
 
 use crate::replay::Step;
@@ -114,10 +114,15 @@ impl Origin {
             _ => (None, (Cause::Other, "an operation of the cluster".to_owned())),
         };
         let user = match operation {
-            Operation::UserCommand { user, .. } => quorate_http::users::id_in(user),
+            Operation::UserCommand { user, .. } => id_of(user),
             _ => None,
         };
         let (time_us, index) = (step.result.time_us, step.result.index);
         Ok(Self { time_us, index, position, caller, user, cause, command })
     }
+}
+
+/// Returns the id in the JSON of a user.
+fn id_of(user: &str) -> Option<String> {
+    Some(serde_json::from_str::<serde_json::Value>(user).ok()?.get("id")?.as_str()?.to_owned())
 }

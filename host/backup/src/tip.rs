@@ -4,9 +4,8 @@
 //! entry with operations has a random seed, so two histories that share such an entry share all before it.
 
 use quorate_core::entry::Entry;
-use quorate_node::admin::LogPart;
 use quorate_storage::log::{EntryKind, LogEntry};
-use quorate_storage::segment::{CommittedEntry, FULL_BYTES, Segment};
+use quorate_storage::segment::{CommittedEntry, FULL_BYTES, LogPart, Segment};
 use serde::{Deserialize, Serialize};
 
 use crate::copier::Source;

@@ -28,4 +28,3 @@ pub mod users;
 pub use api::{Api, ApiOptions, Clients, SimulatedApi, serve};
 pub use cluster::{Cluster, ClusterKey};
 pub use limits::ApiLimits;
-pub use schema::stored_schema;

@@ -53,11 +53,6 @@ pub struct Provider {
     pub key_file: Option<PathBuf>,
 }
 
-/// Returns the id in the JSON of a user.
-pub fn id_in(json: &str) -> Option<String> {
-    Some(serde_json::from_str::<Value>(json).ok()?.get("id")?.as_str()?.to_owned())
-}
-
 /// A user whose token is valid.
 #[derive(Debug, Clone)]
 pub(crate) struct User {

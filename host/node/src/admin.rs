@@ -1,11 +1,10 @@
 //! The admin API: HTTP with JSON, for operators, their tools and monitoring. docs/admin.md lists
 //! the paths.
 //!
-//! `api` has the JSON types. Most other files below serve one kind of resource: they have its handlers,
-//! and map its errors to [`HttpError`].
+//! `quorate-admin-api` has the JSON types. Most files below serve one kind of resource: they have its
+//! handlers, and map its errors to [`HttpError`].
 
 mod access;
-pub(crate) mod api;
 mod backup;
 mod data;
 mod error;
@@ -29,19 +28,17 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-
+use quorate_admin_api::{ErrorCode, compat};
 use quorate_runtime::metrics::{CLASSIC_CONTENT_TYPE, CONTENT_TYPE};
 
 pub use crate::tasks::members::LAG_MAX;
-pub use api::*;
 pub use error::HttpError;
 pub use hash::hash_router;
-pub use log::{LogPart, read_log};
+pub use log::read_log;
 pub use quorate_http::server::HttpServer;
 pub use server::serve;
 pub(crate) use state::AdminState;
 
-use crate::compat;
 use crate::identity::seconds_left;
 
 /// Serves metrics and health checks.

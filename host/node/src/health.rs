@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_admin_api::Health;
 use quorate_raft::NotLeader;
 use quorate_raft::network::peer_client::ask_read_index;
 use quorate_raft::types::NodeId;
 use tokio::sync::watch;
 
-use crate::admin::api::Health;
 use crate::context::NodeContext;
 
 /// Pause between two updates of the metrics.

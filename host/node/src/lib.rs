@@ -4,12 +4,10 @@
 //! This crate is internal: its API may change in any release.
 
 pub mod admin;
-pub mod compat;
+mod compat;
 pub mod config;
 mod context;
-pub mod data;
 mod data_dir;
-pub mod error_chain;
 mod failpoint;
 mod health;
 pub mod identity;
@@ -23,7 +21,6 @@ mod start;
 mod tasks;
 #[cfg(test)]
 mod test_state;
-mod text;
 
 pub use node::Node;
 pub use quorate_raft::Timing;
@@ -32,7 +29,6 @@ pub use settings::{Environment, Settings, Tuning};
 pub use start::config_check::check_config;
 pub use start::error::StartError;
 pub use tasks::members::Members;
-pub use text::rfc3339;
 
 /// Stack of each thread in a node's runtime, in bytes. The threads run queries.
 pub use quorate_engine::THREAD_STACK_BYTES;

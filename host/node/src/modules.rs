@@ -30,8 +30,3 @@ pub use observer::ModuleObserver;
 pub use payload_text::PayloadText;
 pub use readiness::Quorum;
 pub use upload::UploadedModule;
-
-pub use crate::admin::api::{
-    ActivationOutcome, AnswerDifference, DataCheckReport, DryRunReport, MigrationReport, Mode,
-    ReplayReport,
-};

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_admin_api::Health;
 use quorate_core::query;
 use quorate_core::state::Fault;
 use quorate_gateway::converter::Converter;
@@ -24,14 +25,13 @@ use quorate_raft::rpc::Introduction;
 use quorate_raft::start::StartedRaft;
 use quorate_raft::{Consensus, NodeFailure, NotLeader};
 use quorate_runtime::drive::TaskHandle;
+use quorate_runtime::error_chain::ErrorChain;
 use quorate_storage::log::LogStore;
 use quorate_storage::reserve::Reserve;
 use quorate_storage::state::StateStore;
 
-use crate::admin::api::Health;
 use crate::context::NodeContext;
 use crate::data_dir;
-use crate::error_chain::ErrorChain;
 use crate::health;
 use crate::modules::{Loader, ManagerDeps, ModuleManager};
 use crate::settings::{Environment, Settings};

@@ -18,17 +18,3 @@ impl fmt::Display for ErrorChain<'_> {
         Ok(())
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use quorate_storage::log;
-
-    #[test]
-    fn each_cause_is_shown_once() {
-        let source = std::io::Error::other("the cable is out");
-        let error = log::Error::Open { source };
-        let shown = ErrorChain(&error).to_string();
-        assert_eq!(shown, "raft.redb cannot be opened: the cable is out");
-    }
-}

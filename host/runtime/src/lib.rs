@@ -8,5 +8,6 @@
 pub mod build;
 mod compat;
 pub mod drive;
+pub mod error_chain;
 pub mod metrics;
 mod process;

@@ -14,6 +14,9 @@ mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_core::module::ModuleHash;
+use quorate_core::state::{Fault, StateView};
+use quorate_core::{query, stored_modules};
 use serde_json::Value;
 
 pub use changes::{Change, Converter, Impact, Interface};
@@ -159,6 +162,21 @@ impl Schema {
     /// The module or its schema is not valid.
     pub fn of_module(code: &[u8]) -> Result<Option<Self>, Error> {
         section::read(code, SECTION)?.map(Self::parse).transpose()
+    }
+
+    /// Reads the schema of a stored module. `None` stands for the active one. Returns `None` if there is no
+    /// such module, or if it has no valid schema. Blocks.
+    ///
+    /// # Errors
+    /// If the data cannot be read.
+    pub fn stored(
+        state: &dyn StateView,
+        module: Option<ModuleHash>,
+    ) -> Result<Option<Self>, Fault> {
+        let active = query::active_module(state)?.map(|active| active.hash);
+        let Some(module) = module.or(active) else { return Ok(None) };
+        let code = stored_modules::code(state, module)?;
+        Ok(code.and_then(|code| Self::of_module(&code).ok().flatten()))
     }
 
     /// The schema as JSON.

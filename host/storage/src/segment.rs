@@ -31,6 +31,17 @@ pub struct Segment {
     pub entries: Vec<CommittedEntry>,
 }
 
+/// The part of a log that begins at some index.
+#[derive(Debug)]
+pub enum LogPart {
+    Entries(Segment),
+    /// The cluster has no entry at this index yet, and the one before it is its last. Only a leader knows that.
+    End,
+    /// This node has not applied the entry at this index.
+    NotApplied,
+    Purged,
+}
+
 /// An entry with the operations in it that the node has skipped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedEntry {

@@ -15,11 +15,11 @@ use quorate_backup::{
     Recipient, Replay, Result, Scope, Source, SourceSnapshot, Span, Store, Verified, verify,
 };
 use quorate_engine::Engine;
-use quorate_node::admin::{LogPart, read_log};
+use quorate_node::admin::read_log;
 use quorate_runtime::drive::Driver;
 use quorate_storage::disk::Disk;
 use quorate_storage::memory_disk::MemoryDisk;
-use quorate_storage::segment::Segment;
+use quorate_storage::segment::{LogPart, Segment};
 use quorate_storage::state::SnapshotReader;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};

@@ -20,10 +20,11 @@ use quorate_backup::{
 use quorate_core::query;
 use quorate_core::snapshot::SnapshotSource;
 use quorate_gateway::genesis::Genesis;
-use quorate_node::admin::{LogPart, read_log};
+use quorate_node::admin::read_log;
 use quorate_node::repair::new_cluster;
 use quorate_runtime::drive::Driver;
 use quorate_storage::memory_disk::MemoryDisk;
+use quorate_storage::segment::LogPart;
 use quorate_tests::tally::Tally;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};

@@ -10,11 +10,10 @@ use quorate_core::entry::Entry;
 use quorate_core::keys;
 use quorate_core::records::{Record as _, StateMeta};
 use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotEncoder, SnapshotHeader};
-use quorate_node::admin::LogPart;
 use quorate_runtime::drive::Driver;
 use quorate_storage::LogPosition;
 use quorate_storage::log::{EntryKind, LogEntry};
-use quorate_storage::segment::{CommittedEntry, Segment};
+use quorate_storage::segment::{CommittedEntry, LogPart, Segment};
 
 use super::fixture::Backup;
 

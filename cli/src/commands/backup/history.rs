@@ -1,10 +1,11 @@
 //! `quorate backup history`: shows the operations that changed a key.
 
 use clap::Args;
+use quorate_admin_api::Entry;
+use quorate_admin_api::data::stored_keys;
 use quorate_backup::Archive;
 use quorate_backup::history::{Change, history};
 use quorate_backup::time::Moment;
-use quorate_node::data::{Entry, stored_keys};
 use serde::Serialize;
 
 use super::location::ArchiveArgs;

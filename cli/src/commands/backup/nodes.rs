@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_admin_api::{ErrorCode, SnapshotInfo, Status};
 use quorate_backup::{ClusterId, Contact, Error, Result, Source, SourceSnapshot};
-use quorate_node::admin::{ErrorCode, LogPart, SnapshotInfo, Status};
-use quorate_storage::segment::Segment;
+use quorate_storage::segment::{LogPart, Segment};
 use tokio::time::{Instant, sleep};
 
 use crate::client::admin_api::AdminClient;

@@ -239,7 +239,7 @@ mod tests {
     fn printed_time_includes_its_entry() {
         for time_us in [TIME_US, TIME_US + 123_000, TIME_US + 123_456] {
             assert_eq!(parse_time(&time::show(time_us)), Ok(time_us..=time_us));
-            assert!(parse_time(&quorate_node::rfc3339(time_us)).unwrap().contains(&time_us));
+            assert!(parse_time(&quorate_admin_api::rfc3339(time_us)).unwrap().contains(&time_us));
         }
     }
 }

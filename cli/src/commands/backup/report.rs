@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::future::join_all;
+use quorate_admin_api::{BackupReport, BackupReportKind, RestorableTimes};
 use quorate_backup::time::show;
 use quorate_backup::{CopyStatus, TimelineId};
-use quorate_node::admin::{BackupReport, BackupReportKind, RestorableTimes};
 use quorate_runtime::drive::Driver;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use humantime_serde::re::humantime::parse_duration;
+use quorate_admin_api::BackupReportKind;
 use quorate_backup::time::{show, show_duration};
 use quorate_backup::{Scope, Verified};
-use quorate_node::admin::BackupReportKind;
 use serde::Serialize;
 
 use super::location::ArchiveArgs;

@@ -1,7 +1,7 @@
 //! `quorate cluster drain`: keeps a node from leading.
 
 use clap::Args;
-use quorate_node::admin::Drain;
+use quorate_admin_api::Drain;
 use tokio::time::Instant;
 
 use crate::client::admin_api::AdminClient;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
-use quorate_node::admin::{ConsistencyCheckStatus, ConsistencyOutcome, ErrorCode, HashAt};
+use quorate_admin_api::{ConsistencyCheckStatus, ConsistencyOutcome, ErrorCode, HashAt};
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::Instant;

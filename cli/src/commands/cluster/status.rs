@@ -4,7 +4,8 @@ mod backup;
 
 use std::time::Duration;
 
-use quorate_node::admin::{ConsistencyOutcome, LAG_MAX, MemberInfo, MemberStatus, Role, Status};
+use quorate_admin_api::{ConsistencyOutcome, MemberInfo, MemberStatus, Role, Status};
+use quorate_node::admin::LAG_MAX;
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_node::admin::{Invitation, NewMember, Status};
+use quorate_admin_api::{Invitation, NewMember, Status};
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -3,9 +3,9 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
+use quorate_admin_api::data::{ModuleData as _, collection_of, collection_prefix};
+use quorate_admin_api::{Entry, ValueFormat};
 use quorate_core::state::Visit;
-use quorate_node::admin::{Entry, ValueFormat};
-use quorate_node::data::{ModuleData as _, collection_of, collection_prefix};
 use serde_json::json;
 
 use super::source::{SourceArgs, note_index};

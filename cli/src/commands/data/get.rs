@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
-use quorate_node::admin::{DataAt, Entry, EntrySelection, ValueFormat};
+use quorate_admin_api::{DataAt, Entry, EntrySelection, ValueFormat};
 
 use super::parse_collection;
 use super::source::{SourceArgs, note_index};

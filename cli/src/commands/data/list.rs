@@ -2,7 +2,7 @@
 
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use quorate_node::admin::{Collections, Entries, EntrySelection, PAGE_ENTRIES_MAX};
+use quorate_admin_api::{Collections, Entries, EntrySelection, PAGE_ENTRIES_MAX};
 
 use super::source::{SourceArgs, note_index};
 use super::{no_collection, parse_collection};

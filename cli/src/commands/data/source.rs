@@ -5,8 +5,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_node::admin::{Collections, DataAt, Entries, EntrySelection};
-use quorate_node::data;
+use quorate_admin_api::{Collections, DataAt, Entries, EntrySelection, data};
 use tokio::time::Instant;
 
 use crate::client::admin_api::AdminClient;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
+use quorate_admin_api::Mode;
 use quorate_node::Node;
-use quorate_node::modules::Mode;
 use quorate_schema::{Impact, Schema};
 use tokio::time::Instant;
 

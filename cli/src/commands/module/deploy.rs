@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use quorate_admin_api::Mode;
 use quorate_core::stored_modules::hash_of;
-use quorate_node::modules::Mode;
 
 use super::dry_run;
 use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};

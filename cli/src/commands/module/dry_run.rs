@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_node::admin::{MigrationOutcome, Transition};
-use quorate_node::modules::{
-    AnswerDifference, DataCheckReport, DryRunReport, MigrationReport, Mode, ReplayReport,
+use quorate_admin_api::{
+    AnswerDifference, DataCheckReport, DryRunReport, MigrationOutcome, MigrationReport, Mode,
+    ReplayReport, Transition,
 };
 
 use crate::client::admin_api::AdminClient;

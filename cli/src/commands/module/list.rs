@@ -1,6 +1,6 @@
 //! `quorate module list`: the active module, earlier ones, and other stored modules.
 
-use quorate_node::admin::{KeptModule, ModuleActivation, ModuleMigration, ModuleOverview};
+use quorate_admin_api::{KeptModule, ModuleActivation, ModuleMigration, ModuleOverview};
 use tokio::time::Instant;
 
 use crate::client::topology::discover;

@@ -6,7 +6,7 @@ use clap::Args;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use quorate_node::admin::ModuleLine;
+use quorate_admin_api::ModuleLine;
 use quorate_protocol::v2::Member;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};

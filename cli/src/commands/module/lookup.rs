@@ -1,6 +1,6 @@
 //! Names of stored modules: a version, a name, or the first digits of a hash.
 
-use quorate_node::admin::ModuleOverview;
+use quorate_admin_api::ModuleOverview;
 
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
@@ -40,7 +40,8 @@ pub(super) fn find_module(overview: &ModuleOverview, module: &str) -> Result<Str
 
 #[cfg(test)]
 pub(super) mod tests {
-    use quorate_node::admin::{
+
+    use quorate_admin_api::{
         ActivationKindInfo, FailedActivationInfo, KeptModule, KeptReadiness, LineKind,
         ModuleActivation, ModuleLine, ModuleMigration,
     };

@@ -1,7 +1,7 @@
 //! `quorate module rollback`: activates an earlier module again.
 
 use clap::Args;
-use quorate_node::modules::Mode;
+use quorate_admin_api::Mode;
 
 use super::lookup::find_module;
 use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};

@@ -1,7 +1,7 @@
 //! `quorate module show`: the activations of one module, and why activations failed.
 
 use clap::Args;
-use quorate_node::admin::{FailedActivationInfo, KeptModule, ModuleActivation, ModuleOverview};
+use quorate_admin_api::{FailedActivationInfo, KeptModule, ModuleActivation, ModuleOverview};
 use serde::Serialize;
 use tokio::time::Instant;
 

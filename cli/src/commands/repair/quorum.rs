@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use clap::Args;
 use quorate_backup::{ClusterId, Directory, Keys, Reader};
-use quorate_node::error_chain::ErrorChain;
 use quorate_node::repair::new_cluster::{ForkError, Survivor};
+use quorate_runtime::error_chain::ErrorChain;
 use serde::Serialize;
 
 use crate::commands::backup::location;

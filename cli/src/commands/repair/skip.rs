@@ -7,8 +7,8 @@ use std::sync::Arc;
 use clap::Args;
 use quorate_core::apply::{Skip, SkipScope};
 use quorate_core::entry::{CommandHeader, Operation};
-use quorate_node::error_chain::ErrorChain;
 use quorate_node::repair::skip::SkippableOperation;
+use quorate_runtime::error_chain::ErrorChain;
 use serde::Serialize;
 
 use crate::error::{CliError, Result, Slug};

@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use quorate_admin_api::{Collections, data, rfc3339};
 use quorate_core::query;
 use quorate_core::state::Fault;
-use quorate_node::admin::Collections;
-use quorate_node::{data, rfc3339};
 use serde::Serialize;
 
 use crate::commands::data::list::collections_text;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use clap::Args;
 use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource};
 use quorate_node::config::Config;
-use quorate_node::error_chain::ErrorChain;
 use quorate_node::repair::new_cluster::{self, ForkError};
+use quorate_runtime::error_chain::ErrorChain;
 use quorate_storage::file_disk::FileDisk;
 use serde::Serialize;
 

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_admin_api::{ErrorBody, ErrorCode, SnapshotInfo, Status};
 use quorate_core::snapshot::checked_payload;
-use quorate_node::admin::{ErrorBody, ErrorCode, SnapshotInfo, Status};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 

@@ -6,7 +6,7 @@ use quorate_core::memory::InMemoryState;
 use quorate_core::state::StateView;
 
 use super::*;
-use crate::admin::EntrySelection;
+use crate::EntrySelection;
 
 fn stored(collection: &str, key: &str) -> Vec<u8> {
     stored_keys(collection, key).unwrap().remove(0)

@@ -8,7 +8,7 @@ use quorate_core::keys;
 use quorate_core::state::{Fault, Order, StateView, Visit};
 
 use super::{NO_COLLECTION, collection_of, key_text, stored_keys, stored_prefixes};
-use crate::admin::{CollectionInfo, Collections, Entries, Entry, EntrySelection};
+use crate::{CollectionInfo, Collections, Entries, Entry, EntrySelection};
 
 const COLLECTIONS_MAX: usize = 1000;
 /// A page ends after this much [`effort`], even if it is not full.

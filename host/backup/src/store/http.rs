@@ -24,7 +24,7 @@ use object_store::client::{
 use object_store::{ClientConfigKey, ClientOptions};
 use quorate_http::outbound::{self, AnyError};
 use quorate_http::server::ByteStream;
-use quorate_node::error_chain::ErrorChain;
+use quorate_runtime::error_chain::ErrorChain;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 use tower_service::Service;

@@ -9,18 +9,18 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use quorate_admin_api::{ErrorBody, ErrorCode, compat};
 use quorate_gateway::client_socket::Caller;
 use serde::Deserialize;
 use tokio::sync::watch;
 
-use super::api::{ErrorBody, ErrorCode};
 use super::error::HttpError;
 use crate::identity::CurveAccess;
 
 /// Target of the lines in the log, for `log.filter`.
 const AUDIT: &str = "audit";
 /// These paths change nothing. They have the method POST only because they need a body.
-const CONVERT_PATHS: [&str; 2] = ["/v1/payloads/convert", crate::compat::VIEW_PATH];
+const CONVERT_PATHS: [&str; 2] = ["/v1/payloads/convert", compat::VIEW_PATH];
 
 /// The sender of a request.
 #[derive(Debug, Clone)]

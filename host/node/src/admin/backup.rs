@@ -7,9 +7,9 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
+use quorate_admin_api::{BackupReport, BackupReportKind, ReceivedBackupReport};
 use quorate_runtime::drive::Instant;
 
-use super::api::{BackupReport, BackupReportKind, ReceivedBackupReport};
 use super::error::HttpError;
 use super::request::JsonBody;
 use super::state::AdminState;

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use quorate_admin_api::{Collections, DataAt, Entries, EntrySelection, PAGE_ENTRIES_MAX, data};
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
 
-use super::api::{Collections, DataAt, Entries, EntrySelection, PAGE_ENTRIES_MAX};
 use super::error::HttpError;
 use super::request::{Freshness, Params};
 use super::state::AdminState;
-use crate::data;
 
 /// The exact size of a collection would need a scan of all its keys.
 const COUNTED_KEYS_MAX: u64 = 1000;

@@ -5,10 +5,9 @@ use std::fmt;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use quorate_admin_api::{ApiError, ErrorBody, ErrorCode};
 use quorate_core::state::Fault;
 use quorate_raft::NotLeader;
-
-use super::api::{ApiError, ErrorBody, ErrorCode};
 
 /// An HTTP status with its JSON body. The handlers map every error of the node to this type.
 #[derive(Debug, Clone, PartialEq, Eq)]

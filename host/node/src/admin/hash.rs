@@ -6,11 +6,11 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
+use quorate_admin_api::{ErrorCode, HashAt};
 use quorate_raft::machine::ApplyStatus;
 use quorate_runtime::drive::Driver;
 use serde::Deserialize;
 
-use super::api::{ErrorCode, HashAt};
 use super::error::HttpError;
 use super::request::{Params, wait_time};
 

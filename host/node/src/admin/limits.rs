@@ -5,13 +5,13 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use quorate_admin_api::{ErrorCode, LimitChanges, LimitsInfo};
 use quorate_core::entry::Operation;
 use quorate_core::limits::InvalidLimits;
 use quorate_core::query;
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_raft::ProposeError;
 
-use super::api::{ErrorCode, LimitChanges, LimitsInfo};
 use super::error::HttpError;
 use super::request::JsonBody;
 use super::state::AdminState;

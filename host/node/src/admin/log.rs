@@ -7,26 +7,15 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
+use quorate_admin_api::{ArchiveInfo, ErrorCode};
 use quorate_core::state::Fault;
-use quorate_storage::segment::{CommittedEntry, FULL_BYTES, Segment};
+use quorate_storage::segment::{CommittedEntry, FULL_BYTES, LogPart, Segment};
 use serde::Deserialize;
 
-use super::api::{ArchiveInfo, ErrorCode};
 use super::error::HttpError;
 use super::request::Params;
 use super::state::AdminState;
 use crate::raft_group::RaftGroup;
-
-/// The part of a log that begins at some index.
-#[derive(Debug)]
-pub enum LogPart {
-    Entries(Segment),
-    /// The cluster has no entry at this index yet, and the one before it is its last. Only a leader knows that.
-    End,
-    /// This node has not applied the entry at this index.
-    NotApplied,
-    Purged,
-}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -6,18 +6,17 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::{Path, State};
+use quorate_admin_api::{Done, Drain, ErrorCode, Invitation, MemberStatus, NewMember, rfc3339};
 use quorate_core::query;
 use quorate_core::records::{MembershipPlan, PlannedMember};
 use quorate_raft::ProposeError;
 use quorate_raft::types::NodeId;
 
-use super::api::{Done, Drain, ErrorCode, Invitation, MemberStatus, NewMember};
 use super::error::HttpError;
 use super::request::JsonBody;
 use super::state::AdminState;
 use crate::config::JoinToken;
 use crate::tasks::members::{LAG_MAX, Members};
-use crate::text::rfc3339;
 
 /// Time in which an invited node must join.
 const INVITATION_TIME: Duration = Duration::from_secs(3600);

@@ -9,21 +9,22 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use quorate_admin_api::{
+    ARGUMENT_BYTES_MAX, ActivatedModuleInfo, ActivationKindInfo, ActivationOptions, CheckReport,
+    DryRunReport, ErrorCode, FailedActivationInfo, KeptModule, KeptReadiness, LineKind, LineLevel,
+    Mode, ModuleActivation, ModuleLine, ModuleLines, ModuleMigration, ModuleOverview,
+    UploadedModuleInfo, rfc3339,
+};
 use quorate_core::module::{Manifest, ModuleHash};
 use quorate_core::query;
 use quorate_core::records::{Activation, ActivationKind, MigrationPhase};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::stored_modules;
 use quorate_engine::LogLevel;
+use quorate_schema::Schema;
 use serde::Deserialize;
 use tokio::sync::SemaphorePermit;
 
-use super::api::{
-    ARGUMENT_BYTES_MAX, ActivatedModuleInfo, ActivationKindInfo, ActivationOptions, CheckReport,
-    DryRunReport, ErrorCode, FailedActivationInfo, KeptModule, KeptReadiness, LineKind, LineLevel,
-    Mode, ModuleActivation, ModuleLine, ModuleLines, ModuleMigration, ModuleOverview,
-    UploadedModuleInfo,
-};
 use super::error::HttpError;
 use super::request::{JsonBody, Params, wait_time};
 use super::state::AdminState;
@@ -32,7 +33,6 @@ use crate::modules::{
     ModuleLogEvent, Quorum, export_name,
 };
 use crate::raft_group::RaftGroup;
-use crate::text;
 
 /// Most log lines in one response.
 const LINES_MAX: usize = 1000;
@@ -170,7 +170,7 @@ pub(super) async fn schema(
 ) -> Result<Json<serde_json::Value>, HttpError> {
     let view = admin.group()?.state().view();
     let module = if hash == "active" { None } else { Some(module_hash(&hash)?) };
-    let schema = admin.driver.blocking(move || quorate_http::stored_schema(&*view, module)).await?;
+    let schema = admin.driver.blocking(move || Schema::stored(&*view, module)).await?;
     let schema = schema.ok_or_else(|| {
         HttpError::new(
             StatusCode::NOT_FOUND,
@@ -357,7 +357,7 @@ fn module_activation(index: u64, activation: &Activation, kept: bool) -> ModuleA
     };
     ModuleActivation {
         index,
-        time: text::rfc3339(activation.time_us),
+        time: rfc3339(activation.time_us),
         hash: activation.hash.to_string(),
         name: activation.manifest.name.clone(),
         version: activation.manifest.version.clone(),
@@ -381,7 +381,7 @@ fn failed_activation(failed: FailedActivation) -> FailedActivationInfo {
 fn log_line(line: LogLine) -> ModuleLine {
     let common = ModuleLine {
         number: line.number,
-        time: text::rfc3339(line.time_us),
+        time: rfc3339(line.time_us),
         module: line.module.to_string(),
         entry: line.place.map(|place| format!("{}:{}", place.index, place.position)),
         ..ModuleLine::default()

@@ -7,11 +7,11 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::http::StatusCode;
+use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
 use quorate_gateway::converter::{ConversionError, Converter};
 use quorate_storage::state::AppliedView;
 use serde_json::value::RawValue;
 
-use super::api::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
 use super::error::HttpError;
 use super::request::BODY_BYTES_MAX;
 use super::state::AdminState;

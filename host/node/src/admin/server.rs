@@ -10,13 +10,13 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::{Router, middleware};
+use quorate_admin_api::{ErrorCode, compat};
 use quorate_http::cors::{check_host, check_origin};
 use quorate_http::server::{ByteStream, Handshake, HttpServer, ServerOptions, TimedRouter};
 use quorate_runtime::drive::Driver;
 use tokio::net::TcpStream;
 
 use super::access::{self, Operator};
-use super::api::ErrorCode;
 use super::error::HttpError;
 use super::request::BODY_BYTES_MAX;
 use crate::identity::NodeIdentity;
@@ -52,7 +52,7 @@ pub async fn serve(
     };
     let router = TimedRouter {
         router,
-        slow_paths: &["/v1/modules/dry-run", crate::compat::PLAN_PATH],
+        slow_paths: &["/v1/modules/dry-run", compat::PLAN_PATH],
         timeout: || {
             let message = "the request took too long";
             HttpError::new(StatusCode::REQUEST_TIMEOUT, ErrorCode::Timeout, message).into_response()

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use quorate_admin_api::{
+    ClosedSession, ErrorCode, LiveSessionInfo, PAGE_SESSIONS_MAX, SessionInfo, SessionPage, rfc3339,
+};
 use quorate_core::entry::RequestNumbering;
 use quorate_core::query;
 use quorate_core::records::{SessionProfile, SessionProgress};
@@ -13,14 +16,10 @@ use quorate_gateway::{CloseRefused, SessionStatus};
 use quorate_protocol::SessionId;
 use serde::Deserialize;
 
-use super::api::{
-    ClosedSession, ErrorCode, LiveSessionInfo, PAGE_SESSIONS_MAX, SessionInfo, SessionPage,
-};
 use super::error::HttpError;
 use super::request::Params;
 use super::state::AdminState;
 use crate::raft_group::RaftGroup;
-use crate::text;
 
 /// A page ends once its sessions have this many bytes: capabilities can be long.
 const PAGE_BYTES_MAX: usize = 1 << 20;
@@ -148,7 +147,7 @@ fn session_info(
         cached_bytes: progress.cached_bytes,
         pending_requests: progress.outbox,
         pending_request_bytes: progress.outbox_bytes,
-        created_at: text::rfc3339(profile.created_us),
+        created_at: rfc3339(profile.created_us),
         live: live.map(|status| LiveSessionInfo {
             connection: status.connection.map(|connection| connection.0),
             remote: status.remote,

@@ -13,12 +13,12 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use quorate_admin_api::{ErrorCode, SnapshotInfo};
 use quorate_core::state::Fault;
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::state::{SnapshotError, SnapshotReader, StateSnapshot, StateStore};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::api::{ErrorCode, SnapshotInfo};
 use super::error::HttpError;
 use super::request::{Freshness, Params};
 use super::state::AdminState;

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use quorate_admin_api::{ErrorCode, Health};
 use quorate_core::module::Trap;
 use quorate_gateway::client_socket::ClientSocket;
 use quorate_http::Api;
@@ -12,7 +13,6 @@ use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::{Metrics, Slug, TrapCode};
 use tokio::sync::{Notify, Semaphore};
 
-use super::api::{ErrorCode, Health};
 use super::backup::BackupReports;
 use super::error::HttpError;
 use super::snapshots::ExportedSnapshots;

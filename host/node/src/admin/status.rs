@@ -7,6 +7,9 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use quorate_admin_api::{
+    ConsistencyCheckStatus, ConsistencyOutcome, Health, MemberInfo, ModuleStatus, Role, Status,
+};
 use quorate_core::query;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::machine::consistency_checks::ConsistencyStatus;
@@ -15,9 +18,6 @@ use quorate_raft::{RaftRole, types};
 use quorate_runtime::build::BuildInfo;
 use serde::Deserialize;
 
-use super::api::{
-    ConsistencyCheckStatus, ConsistencyOutcome, Health, MemberInfo, ModuleStatus, Role, Status,
-};
 use super::request::Params;
 use super::state::AdminState;
 use crate::identity::{NodeIdentity, expiry_warning};

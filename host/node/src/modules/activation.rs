@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_admin_api::{ActivationOutcome, Mode};
 use quorate_core::entry::{DataPolicy, Operation};
 use quorate_core::module::{Manifest, ModuleHash};
 use quorate_core::query;
@@ -13,7 +14,6 @@ use quorate_gateway::Proposed;
 use super::error::{ActivationFailure, Error};
 use super::manager::ModuleManager;
 use super::readiness::Quorum;
-use crate::admin::api::{ActivationOutcome, Mode};
 
 /// Pause before another look at a migration whose first step is not announced yet.
 const MIGRATION_PAUSE: Duration = Duration::from_millis(10);

@@ -14,6 +14,7 @@ mod scratch_state;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_admin_api::{DryRunReport, MigrationOutcome, MigrationReport, Mode, Transition};
 use quorate_core::apply::{EntryResult, apply};
 use quorate_core::data_check::DataCheck;
 use quorate_core::entry::{DataPolicy, Entry, Operation};
@@ -38,7 +39,6 @@ use super::activation::{ActivationMethod, hook};
 use super::error::{ActivationFailure, Error};
 use super::log::{FailedActivation, ModuleLog};
 use super::manager::{ManagerDeps, ModuleManager};
-use crate::admin::api::{DryRunReport, MigrationOutcome, MigrationReport, Mode, Transition};
 pub use added_fields::AddedFields;
 pub(super) use check::PassedCheck;
 use replay::ReplayComparison;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
+use quorate_admin_api::rfc3339;
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::module::Manifest;
 use quorate_core::query;
@@ -27,7 +28,6 @@ use quorate_storage::{Identity, LogPosition, marker_file, reserve};
 use crate::data_dir::{self, RESTORING_FILE};
 use crate::settings::Tuning;
 use crate::start::error::StartError;
-use crate::text::rfc3339;
 
 /// A stopped node of a cluster that has lost the majority of its nodes.
 #[derive(Debug)]

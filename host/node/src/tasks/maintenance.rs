@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use quorate_core::state::Fault;
 use quorate_raft::network::peer_client::KeptLog;
+use quorate_runtime::error_chain::ErrorChain;
 use tokio::sync::watch;
 
 use super::gauges::Gauges;
 use super::leadership::{self, transfer_time};
 use super::log_purge::purge_log;
 use crate::context::NodeContext;
-use crate::error_chain::ErrorChain;
 
 /// Pause between two rounds of maintenance.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);

@@ -445,3 +445,10 @@ async fn log_works_with_real_files_and_a_thread() {
     let expected: Vec<LogEntry> = (0..100).map(|index| entry(1, index, 1000)).collect();
     assert_eq!(log.read(0..200).await.unwrap(), expected);
 }
+
+#[test]
+fn each_cause_of_an_error_is_shown_once() {
+    let error = super::Error::Open { source: std::io::Error::other("the cable is out") };
+    let shown = quorate_runtime::error_chain::ErrorChain(&error).to_string();
+    assert_eq!(shown, "raft.redb cannot be opened: the cable is out");
+}

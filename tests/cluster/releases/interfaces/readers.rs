@@ -1,11 +1,10 @@
 //! The types with which the CLI talks to nodes of earlier and later releases.
 
-use quorate_node::admin::{
-    ActivatedModuleInfo, ActivationOptions, ApiError, HashAt, Invitation, LimitsInfo, MemberStatus,
-    ModuleLines, ModuleOverview, NewMember, Role, SessionPage, SnapshotInfo, Status,
+use quorate_admin_api::{
+    ActivatedModuleInfo, ActivationOptions, ApiError, DryRunReport, HashAt, Invitation, LimitsInfo,
+    MemberStatus, ModuleLines, ModuleOverview, NewMember, Role, SessionPage, SnapshotInfo, Status,
     UploadedModuleInfo,
 };
-use quorate_node::modules::DryRunReport;
 use quorate_tests::release::missing;
 use serde_json::{Value, from_value, json};
 

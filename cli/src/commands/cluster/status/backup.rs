@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_node::admin::{
+use quorate_admin_api::{
     BackupReport, BackupReportKind, ReceivedBackupReport, RestorableTimes, Status,
 };
 use serde::Serialize;

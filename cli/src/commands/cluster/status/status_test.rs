@@ -1,4 +1,4 @@
-use quorate_node::admin::Health;
+use quorate_admin_api::Health;
 use quorate_protocol::NodeId;
 use serde_json::json;
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::MutexGuard;
+use quorate_admin_api::{CheckReport, DataCheckReport};
 use quorate_core::context::CallContext;
 use quorate_core::data_check::DataCheck;
 use quorate_core::module::{Export, Instance, Manifest, ModuleHash, ModuleReturn, Modules as _};
@@ -18,7 +19,6 @@ use quorate_runtime::drive::Instant;
 use quorate_schema::{Change, Converter, Interface, Kind, Schema};
 
 use super::{DryRun, DryRunCandidate, ScratchState, TrialActivation};
-use crate::admin::api::{CheckReport, DataCheckReport};
 use crate::modules::activation::ActivationMethod;
 use crate::modules::{ActivationRequest, Error, ModuleManager};
 

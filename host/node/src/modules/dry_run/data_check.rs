@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use quorate_admin_api::DataCheckReport;
 use quorate_core::context::{Access, CallContext};
 use quorate_core::data_check::DataCheck;
 use quorate_core::module::{Export, Modules as _, Trap};
@@ -13,7 +14,6 @@ use quorate_upgrade::Upgrade;
 use tokio::task::yield_now;
 
 use super::{DryRun, ScratchState};
-use crate::admin::api::DataCheckReport;
 use crate::modules::error::Error;
 
 /// Fuel for one call, which decodes about 1000 values. Enough for about a second.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_admin_api::{AnswerDifference, ReplayReport};
 use quorate_core::apply::EntryResult;
 use quorate_core::entry::{CommandHeader, Entry, Operation, RequestNumbering};
 use quorate_core::keys;
@@ -19,16 +20,15 @@ use quorate_core::result::{OperationResult, Response};
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::PayloadKind;
 use quorate_gateway::module_queries::{Asker, Queries};
-use quorate_http::stored_schema;
 use quorate_protocol::v2::Outcome;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
 use quorate_raft::NodeFailure;
+use quorate_schema::Schema;
 use quorate_storage::log::EntryKind;
 
 use super::added_fields::AddedFields;
 use super::scratch_state::ScratchState;
 use super::{DryRun, INDEX};
-use crate::admin::api::{AnswerDifference, ReplayReport};
 use crate::modules::PayloadText;
 use crate::modules::error::Error;
 
@@ -183,8 +183,8 @@ impl<'a> ReplayComparison<'a> {
         state: Arc<dyn StateView>,
         new: Arc<ScratchState>,
     ) -> Result<Self, Fault> {
-        let new_schema = stored_schema(&*new, Some(dry_run.candidate.hash))?;
-        let schemas = stored_schema(&*state, None)?.zip(new_schema);
+        let new_schema = Schema::stored(&*new, Some(dry_run.candidate.hash))?;
+        let schemas = Schema::stored(&*state, None)?.zip(new_schema);
         let added = schemas.map(|(old, new)| AddedFields::between(old.document(), new.document()));
         Ok(Self {
             dry_run,

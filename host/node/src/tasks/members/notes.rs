@@ -1,10 +1,10 @@
 //! Explains to operators why members are not as planned yet.
 
+use quorate_admin_api::rfc3339;
 use quorate_core::records::PlannedMember;
 use quorate_raft::types::NodeId;
 
 use super::next_step::Seen;
-use crate::text::rfc3339;
 
 impl Seen<'_> {
     /// Returns the state of a planned change, or `None` if the node is as planned.

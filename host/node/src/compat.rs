@@ -1,0 +1,15 @@
+//! Deprecated names and values of release 0.1.0 in the configuration.
+
+use quorate_engine::MEMORY_BYTES_CEILING;
+
+/// Renamed configuration keys: the table, the old name and the new name.
+pub(crate) const CONFIG_KEYS: &[(&str, &str, &str)] =
+    &[("raft", "checkpoint-interval", "consistency-check-interval")];
+
+/// Largest `genesis.memory-max` that a configuration may have. See [`usable_memory`].
+pub(crate) const MEMORY_MAX_GIB: u64 = 4;
+
+/// Lowers a `memory-max` of 0.1.0 to the memory that an instance can get.
+pub(crate) fn usable_memory(bytes: u64) -> u64 {
+    bytes.min(MEMORY_BYTES_CEILING)
+}
