@@ -6,16 +6,13 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use quorate_core::apply::{EntryResult, Skip, apply_skipping};
 use quorate_core::entry::{Entry, Operation};
-use quorate_core::module::{ModuleHash, ModuleLimits};
-use quorate_core::records::{ActiveModule, ModuleRecord, NotActivated, Record as _, StateMeta};
-use quorate_core::result::{OperationResult, Response};
+use quorate_core::module::{Manifest, ModuleHash, ModuleLimits};
+use quorate_core::records::NotActivated;
+use quorate_core::result::Response;
 use quorate_core::state::{StateView, Value};
-use quorate_core::{keys, query, stored_modules};
-use quorate_engine::Engine;
-use quorate_node::modules::{AddedFields, PayloadText, address_to};
-use quorate_schema::Schema;
+use quorate_core::{query, stored_modules};
+use quorate_trial::{Activation, Comparison, PayloadText, TrialState, is_request};
 
 use crate::archive::Archive;
 use crate::error::{Error, Result};
@@ -23,9 +20,6 @@ use crate::names::ClusterId;
 use crate::origin::Origin;
 use crate::replay::{Replay, Step};
 use crate::scratch::{Host, Scratch};
-
-/// Index of the activation on the copy. No entry of the log has it.
-const ACTIVATION_INDEX: u64 = u64::MAX - 1;
 
 /// The module to try.
 #[derive(Debug, Clone, Copy)]
@@ -75,196 +69,124 @@ pub async fn compare<E: From<Error>>(
     };
     host.engine().check(candidate.code, &limits).map_err(|why| Error::NotActivated(why.detail))?;
     let (cluster, summary) = (archive.timeline.cluster, Summary::default());
-    let mut comparison =
-        Comparison { host, cluster, candidate, trial: None, refusal: None, summary };
+    let mut trial = Trial { host, cluster, candidate, copy: None, refusal: None, summary };
     for (before, last) in archive.since(since_us).await? {
         let mut replay = Replay::up_to(archive, host, before).await?;
-        comparison.trial = None;
-        let observe = async |step: Step<'_>| {
-            comparison.follow(&step).await?.into_iter().try_for_each(&mut show)
-        };
+        trial.copy = None;
+        let observe =
+            async |step: Step<'_>| trial.follow(&step).await?.into_iter().try_for_each(&mut show);
         replay.follow_to(last, observe).await?;
-        comparison.summary.searched.push(before + 1..=last);
+        trial.summary.searched.push(before + 1..=last);
     }
-    match comparison.refusal {
+    match trial.refusal {
         Some((_, why)) => Err(Error::NotActivated(why).into()),
-        None => Ok(comparison.summary),
+        None => Ok(trial.summary),
     }
 }
 
-struct Comparison<'a> {
+struct Trial<'a> {
     host: &'a dyn Host,
     cluster: ClusterId,
     candidate: Candidate<'a>,
-    trial: Option<Trial>,
+    /// A copy of the state in which the candidate has replaced the active module.
+    copy: Option<(Scratch, Comparison)>,
     /// The module that the candidate could not replace at the last attempt, and the reason.
     refusal: Option<(ModuleHash, String)>,
     summary: Summary,
 }
 
-impl Comparison<'_> {
+impl Trial<'_> {
     /// Applies an entry to the copy too.
     async fn follow(&mut self, step: &Step<'_>) -> Result<Vec<Difference>> {
         let mut differences = Vec::new();
         if Entry::may_activate_module(step.content) {
-            self.trial = None;
+            self.copy = None;
             return Ok(differences);
         }
         let mut entry = Entry::decode(step.content).map_err(Error::fault)?;
         let requests = entry.operations.iter().filter(|it| is_request(it)).count() as u64;
-        if self.trial.is_none() && requests > 0 {
-            self.begin_trial(step).await?;
+        if self.copy.is_none() && requests > 0 {
+            self.make_copy(step).await?;
         }
-        let Some(trial) = &self.trial else {
+        let Some((copy, comparison)) = &self.copy else {
             self.summary.skipped += requests;
             return Ok(differences);
         };
         let engine = self.host.engine();
-        address_to(&mut entry, trial.replaced.hash, trial.module);
-        let would = trial.apply(engine, step.result.index, &entry, step.skips).await?.results;
+        comparison.address(&mut entry);
+        let would = copy.apply(engine, step.result.index, &entry, step.skips)?.results;
+        copy.state.wait_for_capacity().await?;
         self.summary.compared += requests;
-        let results = step.result.results.iter().zip(&would);
-        for ((position, operation), (was, would)) in (0..).zip(&entry.operations).zip(results) {
-            if was == would || !is_request(operation) {
-                continue;
-            }
-            if trial.is_extended(was, would) {
+        for found in comparison.differences(&entry, &step.result.results, &would) {
+            if found.is_extended {
                 self.summary.extended += 1;
                 continue;
             }
             self.summary.differing += 1;
             let limits = &query::limits(&**step.before)?.module;
             let text = |module| PayloadText { engine, module, limits, bytes_max: usize::MAX };
+            let operation = &entry.operations[found.position as usize];
             differences.push(Difference {
-                origin: Origin::of(step, position, operation, engine)?,
-                was: text(trial.replaced.hash).result(was),
-                would: text(trial.module).result(would),
+                origin: Origin::of(step, found.position, operation, engine)?,
+                was: text(comparison.replaced).result(found.was),
+                would: text(comparison.new).result(found.would),
             });
         }
         Ok(differences)
     }
 
-    async fn begin_trial(&mut self, step: &Step<'_>) -> Result<()> {
+    /// Activates the candidate on a copy of the state before `step`, if that is possible.
+    async fn make_copy(&mut self, step: &Step<'_>) -> Result<()> {
         let Some(replaced) = query::active_module(&**step.before)? else { return Ok(()) };
         let was_refused = self.refusal.as_ref().is_some_and(|(hash, _)| *hash == replaced.hash);
         if was_refused || query::migration(&**step.before)?.is_some() {
             return Ok(());
         }
-        let scratch = Scratch::new(self.host, self.cluster)?;
-        scratch.copy_from(step.scratch).await?;
-        let module = stored_modules::hash_of(self.candidate.code);
-        let mut trial = Trial { scratch, replaced, module, added_fields: AddedFields::default() };
-        self.refusal = None;
-        match trial.activate(self.host.engine(), self.candidate).await {
-            Ok(()) => self.trial = Some(trial),
-            Err(Error::NotActivated(why)) => self.refusal = Some((trial.replaced.hash, why)),
-            Err(error) => return Err(error),
+        let copy = Scratch::new(self.host, self.cluster)?;
+        copy.copy_from(step.scratch).await?;
+        let hash = stored_modules::hash_of(self.candidate.code);
+        if hash != replaced.hash {
+            copy.store_module(hash, self.candidate.code);
+            let (expected, argument) = (Some(replaced.hash), self.candidate.argument.to_vec());
+            let mut activation =
+                Activation::new(&copy, Operation::Activate { expected, hash, argument })?;
+            while activation.step(self.host.engine(), [0; 16])? && activation.failure.is_none() {
+                copy.state.wait_for_capacity().await?;
+            }
+            if let Some(why) = &activation.failure {
+                self.refusal = Some((replaced.hash, explain(why, &replaced.manifest)));
+                return Ok(());
+            }
         }
+        let comparison = Comparison::new(&**step.before, &*copy.view(), hash)?;
+        (self.copy, self.refusal) = (Some((copy, comparison)), None);
         Ok(())
     }
 }
 
-/// Returns true if a client gets the result of the operation.
-fn is_request(operation: &Operation) -> bool {
-    matches!(
-        operation,
-        Operation::Command { .. }
-            | Operation::KeyedCommand { .. }
-            | Operation::UserCommand { .. }
-            | Operation::CreateSession(_)
-    )
+fn explain(why: &NotActivated, replaced: &Manifest) -> String {
+    let detail = match why {
+        NotActivated::Rejected(rejection) => rejection.detail.clone(),
+        NotActivated::OtherName => "it has another name".to_owned(),
+        NotActivated::NoMigration { from, to } => {
+            format!("no migration leads from state version {from} to {to}")
+        }
+        NotActivated::Failed(Response::Trapped(trap)) => {
+            format!("its migration trapped: {}", trap.slug())
+        }
+        _ => "its migration failed".to_owned(),
+    };
+    format!("in place of {} {}: {detail} ({})", replaced.name, replaced.version, why.slug())
 }
 
-/// A copy of the state in which `module` has replaced the active module.
-struct Trial {
-    scratch: Scratch,
-    replaced: ActiveModule,
-    module: ModuleHash,
-    added_fields: AddedFields,
-}
-
-impl Trial {
-    async fn activate(&mut self, engine: &Engine, candidate: Candidate<'_>) -> Result<()> {
-        let (hash, expected) = (self.module, Some(self.replaced.hash));
-        if expected == Some(hash) {
-            return Ok(());
-        }
-        // The limit on stored modules does not matter here, so the code is written without operations.
-        let chunks = stored_modules::chunks(candidate.code);
-        let total = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
-        let record = ModuleRecord { total, present: total, bytes: candidate.code.len() as u64 };
-        self.write([(keys::module(hash), Some(record.to_bytes().into()))]);
-        self.write((0..).zip(chunks).map(|(n, it)| (keys::module_chunk(hash, n), Some(it.into()))));
-        let view = self.scratch.state.view();
-        let schemas = Schema::stored(&*view, None)?.zip(Schema::stored(&*view, Some(hash))?);
-        if let Some((old, new)) = schemas {
-            self.added_fields = AddedFields::between(old.document(), new.document());
-        }
-        let time_us = query::meta(&*view)?.time_us;
-        drop(view);
-
-        let argument = candidate.argument.to_vec();
-        let mut next = Some(Operation::Activate { expected, hash, argument });
-        while let Some(operation) = next {
-            let entry = Entry { time_us: 0, seed: [0; 16], operations: vec![operation] };
-            let applied = self.apply(engine, ACTIVATION_INDEX, &entry, &[]).await?;
-            if let [OperationResult::NotActivated(why)] = &*applied.results {
-                return Err(Error::NotActivated(self.explain(why)));
-            }
-            next = applied.migration_step.map(|number| Operation::MigrationStep { number });
-        }
-        // The cluster did not get these entries, but both modules must see the same time.
-        let meta = StateMeta { time_us, ..query::meta(&*self.scratch.state.view())? };
-        self.write([(keys::META.to_vec(), Some(meta.to_bytes().into()))]);
-        Ok(())
-    }
-
-    fn explain(&self, why: &NotActivated) -> String {
-        let detail = match why {
-            NotActivated::Rejected(rejection) => rejection.detail.clone(),
-            NotActivated::OtherName => "it has another name".to_owned(),
-            NotActivated::NoMigration { from, to } => {
-                format!("no migration leads from state version {from} to {to}")
-            }
-            NotActivated::Failed(Response::Trapped(trap)) => {
-                format!("its migration trapped: {}", trap.slug())
-            }
-            _ => "its migration failed".to_owned(),
-        };
-        let manifest = &self.replaced.manifest;
-        format!("in place of {} {}: {detail} ({})", manifest.name, manifest.version, why.slug())
-    }
-
-    async fn apply(
-        &self,
-        engine: &Engine,
-        index: u64,
-        entry: &Entry,
-        skips: &[Skip],
-    ) -> Result<EntryResult> {
-        let view: Arc<dyn StateView> = self.scratch.state.view();
-        let mut applied = apply_skipping(&view, engine, index, &entry.encode(), skips, None)?;
-        drop(view);
-        self.write(std::mem::take(&mut applied.writes));
-        self.scratch.state.wait_for_capacity().await?;
-        Ok(applied)
+impl TrialState for Scratch {
+    fn view(&self) -> Arc<dyn StateView> {
+        self.state.view()
     }
 
     /// The copy stays at the position at which it was made, since nothing reads that.
     fn write(&self, writes: impl IntoIterator<Item = (Vec<u8>, Option<Value>)>) {
-        let state = &self.scratch.state;
-        let position = state.applied().expect("a snapshot was installed");
-        state.commit(position, writes.into_iter().collect(), None);
-    }
-
-    fn is_extended(&self, was: &OperationResult, would: &OperationResult) -> bool {
-        use OperationResult::Responded;
-        matches!(
-            (was, would),
-            (
-                Responded { response: Response::Success(was), .. },
-                Responded { response: Response::Success(would), .. },
-            ) if self.added_fields.explain_payloads(&self.replaced.manifest, was, would)
-        )
+        let position = self.state.applied().expect("a snapshot was installed");
+        self.state.commit(position, writes.into_iter().collect(), None);
     }
 }

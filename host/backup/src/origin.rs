@@ -7,7 +7,7 @@ use quorate_core::query;
 use quorate_core::records::CLIENT_CAPABILITY;
 use quorate_core::state::Fault;
 use quorate_engine::{Engine, PayloadKind};
-use quorate_node::modules::PayloadText;
+use quorate_trial::PayloadText;
 
 use crate::replay::Step;
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::module::Manifest;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -11,10 +10,10 @@ use serde_json::value::RawValue;
 /// The schemas tell a new field from another entry in a map, and from an optional field that now has a
 /// value. Those are different answers.
 #[derive(Debug, Default)]
-pub struct AddedFields(BTreeSet<String>);
+pub(crate) struct AddedFields(BTreeSet<String>);
 
 impl AddedFields {
-    pub fn between(old_schema: &Value, new_schema: &Value) -> Self {
+    pub(crate) fn between(old_schema: &Value, new_schema: &Value) -> Self {
         let [mut old, mut new] = [BTreeMap::new(), BTreeMap::new()];
         count_fields(old_schema, &mut old);
         count_fields(new_schema, &mut new);
@@ -23,15 +22,8 @@ impl AddedFields {
         Self(added.map(|(name, _)| name.to_owned()).collect())
     }
 
-    /// Returns true if the payload `would` is the payload `was` of the `active` module, with fields added.
-    pub fn explain_payloads(&self, active: &Manifest, was: &[u8], would: &[u8]) -> bool {
-        // Only clients of a module with the codec `json` can skip a field that they do not know.
-        let texts = str::from_utf8(was).ok().zip(str::from_utf8(would).ok());
-        active.codec == "json" && texts.is_some_and(|(was, would)| self.explain(was, would))
-    }
-
     /// Returns true if the JSON text `would` is `was` with some of these fields added.
-    fn explain(&self, was: &str, would: &str) -> bool {
+    pub(crate) fn explain(&self, was: &str, would: &str) -> bool {
         // Parsing limits the depth, and so the recursion.
         was != would && serde_json::from_str::<Value>(was).is_ok() && self.extends(was, would)
     }

@@ -30,13 +30,9 @@ impl PayloadText<'_> {
     }
 
     pub fn result(&self, result: &OperationResult) -> String {
-        match result {
-            OperationResult::Responded { response, .. } => self.response(response),
-            other => self.cut(format!("{other:?}")),
-        }
-    }
-
-    pub fn response(&self, response: &Response) -> String {
+        let OperationResult::Responded { response, .. } = result else {
+            return self.cut(format!("{result:?}"));
+        };
         match response {
             Response::Success(payload) => self.payload(PayloadKind::Response, payload),
             Response::ApplicationError { code, payload } => {

@@ -5,7 +5,6 @@
 //! and the new module also execute recent commands and queries, and their answers are compared
 //! ([`ReplayComparison`]).
 
-mod added_fields;
 mod check;
 mod data_check;
 mod replay;
@@ -15,23 +14,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_admin_api::{DryRunReport, MigrationOutcome, MigrationReport, Mode, Transition};
-use quorate_core::apply::{EntryResult, apply};
 use quorate_core::data_check::DataCheck;
-use quorate_core::entry::{DataPolicy, Entry, Operation};
-use quorate_core::keys;
+use quorate_core::entry::{DataPolicy, Operation};
 use quorate_core::limits::Limits;
 use quorate_core::module::{
     Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
 };
-use quorate_core::query;
-use quorate_core::records::{
-    ActiveModule, MigrationDirection, ModuleRecord, NotActivated, Record as _,
-};
-use quorate_core::result::OperationResult;
+use quorate_core::records::{ActiveModule, MigrationDirection, NotActivated};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
-use quorate_core::stored_modules;
+use quorate_core::{keys, query, stored_modules};
 use quorate_engine::Engine;
 use quorate_runtime::drive::Instant;
+use quorate_trial::{Activation, TRIAL_INDEX, TrialState as _};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::task::yield_now;
 
@@ -39,10 +33,8 @@ use super::activation::{ActivationMethod, hook};
 use super::error::{ActivationFailure, Error};
 use super::log::{FailedActivation, ModuleLog};
 use super::manager::{ManagerDeps, ModuleManager};
-pub use added_fields::AddedFields;
 pub(super) use check::PassedCheck;
 use replay::ReplayComparison;
-pub use replay::address_to;
 use scratch_state::ScratchState;
 
 /// Limits on a migration. The copy of the state is in memory.
@@ -52,8 +44,6 @@ const MIGRATION_BYTES_MAX: u64 = 256 << 20;
 const KEYS_PER_TIME_CHECK: u64 = 4096;
 /// Stack of the dry run's thread. The apply thread has the same.
 const STACK_BYTES: usize = 16 << 20;
-/// Index of the activation and the queries of a dry run. No entry of the log has it.
-pub(super) const INDEX: u64 = u64::MAX - 1;
 
 /// Is closed if the client has gone, and the dry run then stops.
 type Caller = oneshot::Sender<()>;
@@ -201,8 +191,8 @@ pub(super) struct DryRun<'a> {
 
 /// The result of an activation on a copy of the state.
 enum TrialActivation {
-    /// Succeeded or failed.
-    Ended(Box<EntryResult>),
+    /// `fuel` is that of all steps.
+    Ended { fuel: u64, failure: Option<NotActivated> },
     /// The migration exceeded a limit.
     Unfinished { steps: u32, bytes: u64 },
     /// The state is being migrated to another module.
@@ -238,7 +228,7 @@ impl<'a> DryRun<'a> {
         if candidate.active.is_some() {
             report.replay = Some(dry_run.replay_since_flush().await?);
         }
-        report.data_check = dry_run.check_data(newest.new_state(), DataCheck::default()).await?;
+        report.data_check = dry_run.check_data(copy.view(), DataCheck::default()).await?;
         if let Some(check) = &mut report.data_check
             && matches!(candidate.operation, Operation::Activate { .. })
         {
@@ -280,10 +270,10 @@ impl<'a> DryRun<'a> {
     /// [`Error::Migrating`] if the state is being migrated to another module.
     async fn migrate(
         &self,
-        copy: &Arc<ScratchState>,
+        copy: &ScratchState,
         index: u64,
     ) -> Result<(MigrationReport, ReplayComparison<'_>), Error> {
-        let states = ReplayComparison::new(self, Arc::clone(copy.base()), Arc::clone(copy))?;
+        let states = ReplayComparison::new(self, copy.clone())?;
         let started = self.deps.driver.now();
         let activation = self.activate(copy).await?;
         let took = self.deps.driver.now().saturating_duration_since(started);
@@ -296,13 +286,13 @@ impl<'a> DryRun<'a> {
             ..MigrationReport::default()
         };
         match activation {
-            TrialActivation::Ended(applied) => {
-                report.fuel = applied.stats.fuel;
-                if let Some(OperationResult::NotActivated(why)) = applied.results.first() {
+            TrialActivation::Ended { fuel, failure } => {
+                report.fuel = fuel;
+                if let Some(why) = &failure {
                     report.outcome = MigrationOutcome::Failed(why.slug().to_owned());
                     report.message = Some(self.explain(why));
                 }
-                self.measure(&**copy.base(), copy, &mut report)?;
+                self.measure(copy, &mut report)?;
             }
             TrialActivation::Unfinished { steps, bytes } => {
                 report.outcome = MigrationOutcome::Failed("module-dry-run-unfinished".to_owned());
@@ -320,100 +310,45 @@ impl<'a> DryRun<'a> {
         &self,
         flushed: Arc<dyn StateView>,
     ) -> Result<Result<ReplayComparison<'_>, String>, Error> {
-        let copy = self.copy_with_module(Arc::clone(&flushed));
-        let applied = match self.activate(&copy).await? {
-            TrialActivation::Ended(applied) => applied,
-            TrialActivation::Unfinished { .. } => {
-                return Ok(Err("the migration takes too long".to_owned()));
+        let copy = self.copy_with_module(flushed);
+        Ok(match self.activate(&copy).await? {
+            TrialActivation::Ended { failure: None, .. } => Ok(ReplayComparison::new(self, copy)?),
+            TrialActivation::Ended { failure: Some(why), .. } => {
+                Err(format!("the activation fails: {}", self.explain(&why)))
             }
-            TrialActivation::Migrating => {
-                return Ok(Err("another migration is running".to_owned()));
-            }
-        };
-        if let Some(OperationResult::NotActivated(why)) = applied.results.first() {
-            return Ok(Err(format!("the activation fails: {}", self.explain(why))));
-        }
-        Ok(Ok(ReplayComparison::new(self, flushed, copy)?))
+            TrialActivation::Unfinished { .. } => Err("the migration takes too long".to_owned()),
+            TrialActivation::Migrating => Err("another migration is running".to_owned()),
+        })
     }
 
     /// Copies `base` and stores the module there.
-    fn copy_with_module(&self, base: Arc<dyn StateView>) -> Arc<ScratchState> {
+    fn copy_with_module(&self, base: Arc<dyn StateView>) -> ScratchState {
         let copy = ScratchState::new(base);
-        let DryRunCandidate { hash, code, .. } = self.candidate;
-        let chunks = stored_modules::chunks(code);
-        let total = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
-        let record = ModuleRecord { total, present: total, bytes: code.len() as u64 };
-        copy.write([(keys::module(*hash), Some(record.to_bytes().into()))]);
-        copy.write((0..).zip(chunks).map(|(number, chunk)| {
-            let chunk: Value = chunk.into();
-            (keys::module_chunk(*hash, number), Some(chunk))
-        }));
+        copy.store_module(self.candidate.hash, &self.candidate.code);
         copy
     }
 
-    /// Activates the module in `copy`, with all steps of its migration. The result has the fuel of
-    /// all steps and the outcome of the last.
-    async fn activate(&self, copy: &Arc<ScratchState>) -> Result<TrialActivation, Error> {
-        let time_us = query::meta(&**copy)?.time_us;
-        let mut applied = self.apply(copy, INDEX, &self.entry(self.candidate.operation.clone()))?;
-        if let Some(OperationResult::Refused(_)) = applied.results.first() {
-            return Ok(TrialActivation::Migrating);
-        }
-        let mut steps = 0;
-        while let Some(number) = applied.migration_step {
-            steps += 1;
-            let bytes = copy.bytes_written();
+    /// Activates the module in `copy`, unless its migration exceeds a limit.
+    async fn activate(&self, copy: &ScratchState) -> Result<TrialActivation, Error> {
+        let mut activation = Activation::new(copy, self.candidate.operation.clone())?;
+        while activation.step(&self.modules, self.deps.driver.random())? {
             if self.is_cancelled() {
                 return Err(Error::Busy);
             }
+            let bytes = copy.bytes_written();
             if self.deps.driver.now() >= self.deadline || bytes > MIGRATION_BYTES_MAX {
-                return Ok(TrialActivation::Unfinished { steps, bytes });
+                return Ok(TrialActivation::Unfinished { steps: activation.steps, bytes });
             }
             yield_now().await;
-            let step = self.apply(copy, INDEX, &self.entry(Operation::MigrationStep { number }))?;
-            applied.migration_step = step.migration_step;
-            applied.stats.fuel += step.stats.fuel;
-            let is_outcome = |result: &OperationResult| {
-                matches!(
-                    result,
-                    OperationResult::Activated { .. } | OperationResult::NotActivated(_)
-                )
-            };
-            if step.results.iter().any(is_outcome) {
-                applied.results = step.results;
-            }
         }
-        // The active module does not get these entries, but both modules must see the same time.
-        copy.change_meta(|meta| meta.time_us = time_us)?;
-        Ok(TrialActivation::Ended(Box::new(applied)))
-    }
-
-    /// Returns an entry that is not in the log.
-    pub(super) fn entry(&self, operation: Operation) -> Entry {
-        // With time 0, the replicated clock advances by a microsecond.
-        let seed = self.deps.driver.random();
-        Entry { time_us: 0, seed, operations: vec![operation] }
-    }
-
-    fn apply(
-        &self,
-        copy: &Arc<ScratchState>,
-        index: u64,
-        entry: &Entry,
-    ) -> Result<EntryResult, Fault> {
-        let base: Arc<dyn StateView> = copy.clone();
-        let mut applied = apply(&base, &self.modules, index, &entry.encode())?;
-        copy.write(std::mem::take(&mut applied.writes));
-        Ok(applied)
+        if activation.is_refused {
+            return Ok(TrialActivation::Migrating);
+        }
+        Ok(TrialActivation::Ended { fuel: activation.fuel, failure: activation.failure })
     }
 
     /// Adds the writes of the migration, and the size of the module's data before and after.
-    fn measure(
-        &self,
-        before: &dyn StateView,
-        copy: &ScratchState,
-        report: &mut MigrationReport,
-    ) -> Result<(), Error> {
+    fn measure(&self, copy: &ScratchState, report: &mut MigrationReport) -> Result<(), Error> {
         let (mut added, mut removed) = (DataSize::default(), DataSize::default());
         for (key, value) in copy.module_writes() {
             match &value {
@@ -423,11 +358,11 @@ impl<'a> DryRun<'a> {
                 }
                 None => report.keys_deleted += 1,
             }
-            if let Some(value) = before.get(&key)? {
+            if let Some(value) = copy.base.get(&key)? {
                 removed.add(&key, &value);
             }
         }
-        if let Some(size) = self.data_size(before)? {
+        if let Some(size) = self.data_size(&*copy.base)? {
             report.keys_before = Some(size.keys);
             report.bytes_before = Some(size.bytes);
             report.keys_after = Some(size.keys + added.keys - removed.keys);
@@ -454,7 +389,7 @@ impl<'a> DryRun<'a> {
 
     fn explain(&self, why: &NotActivated) -> String {
         let failed = FailedActivation {
-            index: INDEX,
+            index: TRIAL_INDEX,
             module: self.candidate.hash,
             code: why.slug(),
             message: String::new(),

@@ -13,10 +13,10 @@ use quorate_core::data_check::DataCheck;
 use quorate_core::module::{Export, Instance, Manifest, ModuleHash, ModuleReturn, Modules as _};
 use quorate_core::query;
 use quorate_core::records::{ActiveModule, MigrationDirection, MigrationPhase};
-use quorate_core::result::OperationResult;
 use quorate_core::state::Fault;
 use quorate_runtime::drive::Instant;
 use quorate_schema::{Change, Converter, Interface, Kind, Schema};
+use quorate_trial::TrialState as _;
 
 use super::{DryRun, DryRunCandidate, ScratchState, TrialActivation};
 use crate::modules::activation::ActivationMethod;
@@ -164,13 +164,10 @@ impl DryRun<'_> {
         let copy = self.copy_with_module(self.deps.state.view());
         let mut check = DataCheck::default();
         match self.activate(&copy).await? {
-            TrialActivation::Ended(applied) => {
-                if let Some(OperationResult::NotActivated(_)) = applied.results.first() {
-                    return Ok(None);
-                }
-            }
+            TrialActivation::Ended { failure: None, .. } => {}
+            TrialActivation::Ended { failure: Some(_), .. } => return Ok(None),
             TrialActivation::Unfinished { .. } => {
-                match query::migration(&*copy)?.map(|it| (it.phase, it.direction)) {
+                match query::migration(&copy)?.map(|it| (it.phase, it.direction)) {
                     Some((MigrationPhase::Undoing, _)) => return Ok(None),
                     // All values are in their new form. Only indexes may not be complete.
                     Some((MigrationPhase::Forward, MigrationDirection::Prepare)) => {
@@ -184,7 +181,7 @@ impl DryRun<'_> {
             }
             TrialActivation::Migrating => return Err(Error::Migrating),
         }
-        let Some(mut report) = self.check_data(copy.clone(), check).await? else { return Ok(None) };
+        let Some(mut report) = self.check_data(copy.view(), check).await? else { return Ok(None) };
         self.compare_data(&copy, &mut report)?;
         Ok(Some(report))
     }

@@ -77,7 +77,7 @@ impl DryRun<'_> {
             modules: &self.modules,
             limits: &self.candidate.limits.module,
             new: self.candidate.hash,
-            before: &**copy.base(),
+            before: &*copy.base,
             after: copy,
             is_written: &|key| written.contains(key),
             has_time: &|| self.deps.driver.now() < deadline && !self.is_cancelled(),

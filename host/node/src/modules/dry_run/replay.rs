@@ -16,20 +16,18 @@ use quorate_core::keys;
 use quorate_core::module::{ModuleHash, Trap};
 use quorate_core::query;
 use quorate_core::records::{Record as _, SessionProfile, SessionProgress, half_hash};
-use quorate_core::result::{OperationResult, Response};
+use quorate_core::result::OperationResult;
 use quorate_core::state::{Fault, StateView};
 use quorate_engine::PayloadKind;
 use quorate_gateway::module_queries::{Asker, Queries};
 use quorate_protocol::v2::Outcome;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
 use quorate_raft::NodeFailure;
-use quorate_schema::Schema;
 use quorate_storage::log::EntryKind;
+use quorate_trial::{Comparison, Difference, PayloadText, TRIAL_INDEX, TrialState as _};
 
-use super::added_fields::AddedFields;
+use super::DryRun;
 use super::scratch_state::ScratchState;
-use super::{DryRun, INDEX};
-use crate::modules::PayloadText;
 use crate::modules::error::Error;
 
 /// Time for the commands since the flush, and again for those before it.
@@ -134,11 +132,8 @@ impl DryRun<'_> {
             next = last.position.index + 1;
             for entry in entries {
                 if entry.kind == EntryKind::Normal && !is_over() {
-                    newest.repeat_commands(
-                        entry.position.index,
-                        decode(&entry.content)?,
-                        report,
-                    )?;
+                    let index = entry.position.index;
+                    newest.repeat_commands(index, decode(&entry.content)?, report)?;
                 }
             }
         }
@@ -155,56 +150,28 @@ fn decode(entry: &[u8]) -> Result<Entry, Fault> {
     Entry::decode(entry).map_err(|error| Fault::new(error.to_string()))
 }
 
-/// Changes an entry for a state in which `new` is active instead of `active`. A command with an idempotency
-/// key names its module, and is refused by any other.
-pub fn address_to(entry: &mut Entry, active: ModuleHash, new: ModuleHash) {
-    for operation in &mut entry.operations {
-        if let Operation::KeyedCommand { header, .. } | Operation::UserCommand { header, .. } =
-            operation
-        {
-            header.module = if header.module == active { new } else { active };
-        }
-    }
-}
-
 /// Two copies of one state: `old` with the active module, `new` with the module that is tried out.
 pub(super) struct ReplayComparison<'a> {
     dry_run: &'a DryRun<'a>,
-    old: Arc<ScratchState>,
-    new: Arc<ScratchState>,
-    added_fields: AddedFields,
+    old: ScratchState,
+    new: ScratchState,
+    comparison: Comparison,
     /// Log index for the next repeated operation. Modules make ids from it.
     next_index: u64,
 }
 
 impl<'a> ReplayComparison<'a> {
-    pub(super) fn new(
-        dry_run: &'a DryRun<'a>,
-        state: Arc<dyn StateView>,
-        new: Arc<ScratchState>,
-    ) -> Result<Self, Fault> {
-        let new_schema = Schema::stored(&*new, Some(dry_run.candidate.hash))?;
-        let schemas = Schema::stored(&*state, None)?.zip(new_schema);
-        let added = schemas.map(|(old, new)| AddedFields::between(old.document(), new.document()));
-        Ok(Self {
-            dry_run,
-            old: ScratchState::new(state),
-            new,
-            added_fields: added.unwrap_or_default(),
-            next_index: dry_run.applied_end(),
-        })
-    }
-
-    /// Returns the copy with the new module.
-    pub(super) fn new_state(&self) -> Arc<dyn StateView> {
-        self.new.clone()
+    pub(super) fn new(dry_run: &'a DryRun<'a>, new: ScratchState) -> Result<Self, Fault> {
+        let old = ScratchState::new(Arc::clone(&new.base));
+        let comparison = Comparison::new(&old, &new, dry_run.candidate.hash)?;
+        Ok(Self { dry_run, old, new, comparison, next_index: dry_run.applied_end() })
     }
 
     /// Applies an entry to both copies.
     fn apply(&self, index: u64, entry: &mut Entry) -> Result<[EntryResult; 2], Fault> {
-        let was = self.dry_run.apply(&self.old, index, entry)?;
-        address_to(entry, self.active(), self.dry_run.candidate.hash);
-        Ok([was, self.dry_run.apply(&self.new, index, entry)?])
+        let was = self.old.apply(&self.dry_run.modules, index, entry, &[])?;
+        self.comparison.address(entry);
+        Ok([was, self.new.apply(&self.dry_run.modules, index, entry, &[])?])
     }
 
     /// Replays an entry of the log. `hash` is the hash of the state after this entry, if it is known.
@@ -227,19 +194,11 @@ impl<'a> ReplayComparison<'a> {
         report.fuel_would += would.stats.fuel;
         report.traps_was += was.stats.traps.len() as u64;
         report.traps_would += would.stats.traps.len() as u64;
-        let results = was.results.iter().zip(&would.results);
-        for ((position, operation), (was, would)) in (0..).zip(&entry.operations).zip(results) {
-            report.commands += u64::from(matches!(was, OperationResult::Responded { .. }));
-            // Other results are no answers to clients. An upload of the new module has different ones.
-            if matches!(
-                operation,
-                Operation::Command { .. }
-                    | Operation::KeyedCommand { .. }
-                    | Operation::UserCommand { .. }
-                    | Operation::CreateSession(_)
-            ) {
-                self.compare_results(index, position, [was, would], report);
-            }
+        let is_response =
+            |result: &&OperationResult| matches!(result, OperationResult::Responded { .. });
+        report.commands += was.results.iter().filter(is_response).count() as u64;
+        for difference in self.comparison.differences(&entry, &was.results, &would.results) {
+            self.add_difference(index, &difference, report);
         }
         Ok(true)
     }
@@ -254,10 +213,13 @@ impl<'a> ReplayComparison<'a> {
         for (position, operation) in (0..).zip(entry.operations) {
             let Some(again) = self.as_new(operation)? else { continue };
             report.repeated += u64::from(!matches!(again, Operation::CreateSession(_)));
-            let [was, would] = self.apply(self.next_index, &mut self.dry_run.entry(again))?;
+            // With time 0, the replicated clock advances by a microsecond.
+            let seed = self.dry_run.deps.driver.random();
+            let mut entry = Entry { time_us: 0, seed, operations: vec![again] };
+            let [was, would] = self.apply(self.next_index, &mut entry)?;
             self.next_index += 1;
-            if let ([was], [would]) = (&*was.results, &*would.results) {
-                self.compare_results(index, position, [was, would], report);
+            for difference in self.comparison.differences(&entry, &was.results, &would.results) {
+                self.add_difference(index, &Difference { position, ..difference }, report);
             }
         }
         Ok(())
@@ -278,10 +240,10 @@ impl<'a> ReplayComparison<'a> {
             | Operation::UserCommand { ref mut header, .. } => {
                 header.session.map(|session| self.revive(session)).transpose()?;
                 header.key = half_hash(&self.next_index.to_be_bytes());
-                header.module = self.active();
+                header.module = self.comparison.replaced;
                 Some(operation)
             }
-            Operation::CreateSession(new) if query::session(&*self.old, new.session)?.is_none() => {
+            Operation::CreateSession(new) if query::session(&self.old, new.session)?.is_none() => {
                 Some(Operation::CreateSession(new))
             }
             _ => None,
@@ -290,7 +252,7 @@ impl<'a> ReplayComparison<'a> {
 
     /// Returns the progress of a session. Creates the session in both copies if it has ended.
     fn revive(&self, session: SessionId) -> Result<SessionProgress, Fault> {
-        if let Some((_, progress)) = query::session(&*self.old, session)? {
+        if let Some((_, progress)) = query::session(&self.old, session)? {
             return Ok(progress);
         }
         let progress = SessionProgress::new(RequestNumbering::Consecutive);
@@ -315,75 +277,35 @@ impl<'a> ReplayComparison<'a> {
         // A fault of a dry run must not stop the node, so it goes to another `Failure`.
         let queries =
             Queries::new(Arc::clone(&self.dry_run.deps.engine), Arc::<NodeFailure>::default());
-        let [was, would] = [&self.old, &self.new].map(|copy| {
-            let view: Arc<dyn StateView> = copy.clone();
-            queries.over(&view, INDEX, 0).answer(None, &Asker::Client(None), payload)
+        let [was, would] = [self.old.view(), self.new.view()].map(|view| {
+            queries.over(&view, TRIAL_INDEX, 0).answer(None, &Asker::Client(None), payload)
         });
         if [&was, &would].iter().any(|answer| matches!(answer, Outcome::Overloaded { .. })) {
             return;
         }
         report.queries += 1;
-        if was != would {
-            let display = |answer: &Outcome, module| match answer {
-                Outcome::Success { payload } => {
-                    self.text_of(module).payload(PayloadKind::Answer, payload)
-                }
-                Outcome::ApplicationError { code, payload } => {
-                    let error =
-                        self.text_of(module).payload(PayloadKind::ApplicationError, payload);
-                    format!("error {code}: {error}")
-                }
-                Outcome::Trapped { code } => {
-                    format!("trapped: {}", Trap::from_code(*code).map_or("unknown", Trap::slug))
-                }
-                other => format!("{other:?}").chars().take(DISPLAYED_BYTES_MAX).collect(),
-            };
-            let is_extended = matches!(
-                (&was, &would),
-                (Outcome::Success { payload: was }, Outcome::Success { payload: would })
-                    if self.is_extended(was, would)
-            );
-            report.add_difference(is_extended, || AnswerDifference {
-                to: self.text_of(self.active()).payload(PayloadKind::Query, payload),
-                was: display(&was, self.active()),
-                would: display(&would, self.dry_run.candidate.hash),
-            });
-        }
+        let is_extended = match (&was, &would) {
+            _ if was == would => return,
+            (Outcome::Success { payload: was }, Outcome::Success { payload: would }) => {
+                self.comparison.is_extended(was, would)
+            }
+            _ => false,
+        };
+        let (old, new) =
+            (self.text_of(self.comparison.replaced), self.text_of(self.comparison.new));
+        count_difference(report, is_extended, || AnswerDifference {
+            to: old.payload(PayloadKind::Query, payload),
+            was: show_answer(&was, &old),
+            would: show_answer(&would, &new),
+        });
     }
 
-    fn compare_results(
-        &self,
-        index: u64,
-        position: u32,
-        [was, would]: [&OperationResult; 2],
-        report: &mut ReplayReport,
-    ) {
-        if was != would {
-            let is_extended = matches!(
-                (was, would),
-                (
-                    OperationResult::Responded { response: Response::Success(was), .. },
-                    OperationResult::Responded { response: Response::Success(would), .. },
-                ) if self.is_extended(was, would)
-            );
-            report.add_difference(is_extended, || AnswerDifference {
-                to: format!("{index}:{position}"),
-                was: self.text_of(self.active()).result(was),
-                would: self.text_of(self.dry_run.candidate.hash).result(would),
-            });
-        }
-    }
-
-    /// Returns true if the new module's payload only has more fields.
-    fn is_extended(&self, was: &[u8], would: &[u8]) -> bool {
-        let active = self.dry_run.candidate.active.as_ref();
-        active
-            .is_some_and(|active| self.added_fields.explain_payloads(&active.manifest, was, would))
-    }
-
-    fn active(&self) -> ModuleHash {
-        let candidate = self.dry_run.candidate;
-        candidate.active.as_ref().map_or(candidate.hash, |active| active.hash)
+    fn add_difference(&self, index: u64, difference: &Difference<'_>, report: &mut ReplayReport) {
+        count_difference(report, difference.is_extended, || AnswerDifference {
+            to: format!("{index}:{}", difference.position),
+            was: self.text_of(self.comparison.replaced).result(difference.was),
+            would: self.text_of(self.comparison.new).result(difference.would),
+        });
     }
 
     fn text_of(&self, module: ModuleHash) -> PayloadText<'_> {
@@ -392,16 +314,32 @@ impl<'a> ReplayComparison<'a> {
     }
 }
 
-impl ReplayReport {
-    fn add_difference(&mut self, is_extended: bool, difference: impl FnOnce() -> AnswerDifference) {
-        let (count, shown, shown_max) = if is_extended {
-            (&mut self.extended, &mut self.extensions, EXTENSIONS_MAX)
-        } else {
-            (&mut self.differing, &mut self.differences, DIFFERENCES_MAX)
-        };
-        *count += 1;
-        if shown.len() < shown_max {
-            shown.push(difference());
+fn show_answer(answer: &Outcome, text: &PayloadText<'_>) -> String {
+    match answer {
+        Outcome::Success { payload } => text.payload(PayloadKind::Answer, payload),
+        Outcome::ApplicationError { code, payload } => {
+            format!("error {code}: {}", text.payload(PayloadKind::ApplicationError, payload))
         }
+        Outcome::Trapped { code } => {
+            format!("trapped: {}", Trap::from_code(*code).map_or("unknown", Trap::slug))
+        }
+        other => format!("{other:?}").chars().take(DISPLAYED_BYTES_MAX).collect(),
+    }
+}
+
+/// Counts a difference, and shows it if it is among the first.
+fn count_difference(
+    report: &mut ReplayReport,
+    is_extended: bool,
+    show: impl FnOnce() -> AnswerDifference,
+) {
+    let (count, shown, shown_max) = if is_extended {
+        (&mut report.extended, &mut report.extensions, EXTENSIONS_MAX)
+    } else {
+        (&mut report.differing, &mut report.differences, DIFFERENCES_MAX)
+    };
+    *count += 1;
+    if shown.len() < shown_max {
+        shown.push(show());
     }
 }

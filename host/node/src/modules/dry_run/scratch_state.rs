@@ -4,36 +4,30 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::RwLock;
 use quorate_core::context::MODULE_DATA;
 use quorate_core::overlay::{Overlay, get_through, scan_through};
-use quorate_core::records::{Record as _, StateMeta};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
-use quorate_core::{keys, query};
+use quorate_trial::TrialState;
 
 /// Writes stay in memory, on top of a state that does not change. Counts what a module reads and
-/// writes.
-#[derive(Debug)]
+/// writes. A clone is the same state.
+#[derive(Debug, Clone)]
 pub(super) struct ScratchState {
-    base: Arc<dyn StateView>,
-    writes: RwLock<Overlay>,
+    pub(super) base: Arc<dyn StateView>,
+    writes: Arc<RwLock<Overlay>>,
     /// Bytes of all keys and values written, including those that were overwritten since.
-    bytes_written: AtomicU64,
+    bytes_written: Arc<AtomicU64>,
     /// Reads of the module's keys, by lookups and scans.
-    keys_read: AtomicU64,
+    keys_read: Arc<AtomicU64>,
 }
 
-impl ScratchState {
-    pub(super) fn new(base: Arc<dyn StateView>) -> Arc<Self> {
-        Arc::new(Self {
-            base,
-            writes: RwLock::default(),
-            bytes_written: AtomicU64::new(0),
-            keys_read: AtomicU64::new(0),
-        })
+impl TrialState for ScratchState {
+    fn view(&self) -> Arc<dyn StateView> {
+        Arc::new(self.clone())
     }
 
-    pub(super) fn write(&self, writes: impl IntoIterator<Item = (Vec<u8>, Option<Value>)>) {
+    fn write(&self, writes: impl IntoIterator<Item = (Vec<u8>, Option<Value>)>) {
         let mut overlay = self.writes.write();
         let mut bytes = 0;
         for (key, value) in writes {
@@ -45,12 +39,12 @@ impl ScratchState {
         }
         self.bytes_written.fetch_add(bytes as u64, Ordering::Relaxed);
     }
+}
 
-    pub(super) fn change_meta(&self, change: impl FnOnce(&mut StateMeta)) -> Result<(), Fault> {
-        let mut meta = query::meta(self)?;
-        change(&mut meta);
-        self.write([(keys::META.to_vec(), Some(meta.to_bytes().into()))]);
-        Ok(())
+impl ScratchState {
+    pub(super) fn new(base: Arc<dyn StateView>) -> Self {
+        let (writes, bytes_written, keys_read) = Default::default();
+        Self { base, writes, bytes_written, keys_read }
     }
 
     /// Returns an upper bound for the memory that the writes take.
@@ -60,26 +54,18 @@ impl ScratchState {
 
     /// Returns the newest write to each of the module's keys. `None` is a deletion.
     pub(super) fn module_writes(&self) -> Vec<(Vec<u8>, Option<Value>)> {
-        let writes = self.writes();
+        let writes = self.writes.read();
         let writes = writes.iter().filter(|(key, _)| key.first() == Some(&MODULE_DATA));
         writes.map(|(key, value)| (key.to_vec(), value.cloned())).collect()
     }
 
-    pub(super) fn base(&self) -> &Arc<dyn StateView> {
-        &self.base
-    }
-
     /// Returns the keys of all writes, including those to timers.
     pub(super) fn written_keys(&self) -> BTreeSet<Vec<u8>> {
-        self.writes().iter().map(|(key, _)| key.to_vec()).collect()
+        self.writes.read().iter().map(|(key, _)| key.to_vec()).collect()
     }
 
     pub(super) fn keys_read(&self) -> u64 {
         self.keys_read.load(Ordering::Relaxed)
-    }
-
-    fn writes(&self) -> RwLockReadGuard<'_, Overlay> {
-        self.writes.read()
     }
 
     fn count_read(&self, key: &[u8]) {
@@ -92,7 +78,7 @@ impl ScratchState {
 impl StateView for ScratchState {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
         self.count_read(key);
-        get_through(&[&*self.writes()], &*self.base, key)
+        get_through(&[&*self.writes.read()], &*self.base, key)
     }
 
     fn scan(
@@ -102,7 +88,7 @@ impl StateView for ScratchState {
         order: Order,
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<(), Fault> {
-        let writes = self.writes();
+        let writes = self.writes.read();
         let mut counted = |key: &[u8], value: &Value| {
             self.count_read(key);
             visit(key, value)

@@ -1,0 +1,104 @@
+//! Compares the answers of the replaced module (`was`) with those of the new one (`would`).
+
+use quorate_core::entry::{Entry, Operation};
+use quorate_core::module::ModuleHash;
+use quorate_core::query;
+use quorate_core::result::{OperationResult, Response};
+use quorate_core::state::{Fault, StateView};
+use quorate_schema::Schema;
+
+use crate::added_fields::AddedFields;
+
+#[derive(Debug)]
+pub struct Comparison {
+    /// The same as `new` if no module was active.
+    pub replaced: ModuleHash,
+    pub new: ModuleHash,
+    /// Only clients of a module with the codec `json` can skip a field that they do not know.
+    added_fields: Option<AddedFields>,
+}
+
+/// An operation whose client would get another answer.
+#[derive(Debug)]
+pub struct Difference<'a> {
+    /// Position of the operation in its entry.
+    pub position: u32,
+    pub was: &'a OperationResult,
+    pub would: &'a OperationResult,
+    /// The answer only has more fields, which clients ignore.
+    pub is_extended: bool,
+}
+
+impl Comparison {
+    /// Compares the active module of `before` with the module `new`, which is stored in `copy`.
+    pub fn new(
+        before: &dyn StateView,
+        copy: &dyn StateView,
+        new: ModuleHash,
+    ) -> Result<Self, Fault> {
+        let active = query::active_module(before)?;
+        let schemas = Schema::stored(before, None)?.zip(Schema::stored(copy, Some(new))?);
+        let added = schemas.map(|(old, new)| AddedFields::between(old.document(), new.document()));
+        let is_json = active.as_ref().is_some_and(|active| active.manifest.codec == "json");
+        let replaced = active.map_or(new, |active| active.hash);
+        Ok(Self { replaced, new, added_fields: is_json.then(|| added.unwrap_or_default()) })
+    }
+
+    /// Changes an entry for the state with the new module. A command with an idempotency key names its module,
+    /// and is refused by any other.
+    pub fn address(&self, entry: &mut Entry) {
+        for operation in &mut entry.operations {
+            if let Operation::KeyedCommand { header, .. } | Operation::UserCommand { header, .. } =
+                operation
+            {
+                header.module =
+                    if header.module == self.replaced { self.new } else { self.replaced };
+            }
+        }
+    }
+
+    /// Compares the results that both modules have for an entry.
+    pub fn differences<'a>(
+        &'a self,
+        entry: &'a Entry,
+        was: &'a [OperationResult],
+        would: &'a [OperationResult],
+    ) -> impl Iterator<Item = Difference<'a>> {
+        let results = (0..).zip(&entry.operations).zip(was.iter().zip(would));
+        results.filter_map(|((position, operation), (was, would))| {
+            if !is_request(operation) || was == would {
+                return None;
+            }
+            let payloads = payload_of(was).zip(payload_of(would));
+            let is_extended = payloads.is_some_and(|(was, would)| self.is_extended(was, would));
+            Some(Difference { position, was, would, is_extended })
+        })
+    }
+
+    /// Returns true if the payload `would` is the payload `was` with fields added.
+    pub fn is_extended(&self, was: &[u8], would: &[u8]) -> bool {
+        match (&self.added_fields, str::from_utf8(was), str::from_utf8(would)) {
+            (Some(added), Ok(was), Ok(would)) => added.explain(was, would),
+            _ => false,
+        }
+    }
+}
+
+/// Returns true if a client gets the result of the operation. Other results may differ, such as those of an
+/// upload of the new module.
+pub fn is_request(operation: &Operation) -> bool {
+    matches!(
+        operation,
+        Operation::Command { .. }
+            | Operation::KeyedCommand { .. }
+            | Operation::UserCommand { .. }
+            | Operation::CreateSession(_)
+    )
+}
+
+fn payload_of(result: &OperationResult) -> Option<&[u8]> {
+    match result {
+        OperationResult::Responded { response: Response::Success(payload), .. } => Some(payload),
+        _ => None,
+    }
+}

@@ -1,0 +1,93 @@
+//! A copy of the state, and the activation of a module in it.
+
+use std::sync::Arc;
+
+use quorate_core::apply::{EntryResult, Skip, apply_skipping};
+use quorate_core::entry::{Entry, Operation};
+use quorate_core::module::{ModuleHash, Modules};
+use quorate_core::records::{ModuleRecord, NotActivated, Record as _, StateMeta};
+use quorate_core::result::OperationResult;
+use quorate_core::state::{Fault, StateView, Value};
+use quorate_core::{keys, query, stored_modules};
+
+/// Index of the activation and the queries of a trial. No entry of the log has it.
+pub const TRIAL_INDEX: u64 = u64::MAX - 1;
+
+/// A copy of the state that a trial may change.
+pub trait TrialState {
+    fn view(&self) -> Arc<dyn StateView>;
+
+    /// `None` deletes a key.
+    fn write(&self, writes: impl IntoIterator<Item = (Vec<u8>, Option<Value>)>);
+
+    /// Stores a module without operations, because the limit on stored modules does not matter here.
+    fn store_module(&self, hash: ModuleHash, code: &[u8]) {
+        let chunks = stored_modules::chunks(code);
+        let total = u32::try_from(chunks.len()).unwrap_or(u32::MAX);
+        let record = ModuleRecord { total, present: total, bytes: code.len() as u64 };
+        self.write([(keys::module(hash), Some(record.to_bytes().into()))]);
+        self.write((0..).zip(chunks).map(|(n, it)| (keys::module_chunk(hash, n), Some(it.into()))));
+    }
+
+    fn apply(
+        &self,
+        modules: &dyn Modules,
+        index: u64,
+        entry: &Entry,
+        skips: &[Skip],
+    ) -> Result<EntryResult, Fault> {
+        let mut applied =
+            apply_skipping(&self.view(), modules, index, &entry.encode(), skips, None)?;
+        self.write(std::mem::take(&mut applied.writes));
+        Ok(applied)
+    }
+
+    fn change_meta(&self, change: impl FnOnce(&mut StateMeta)) -> Result<(), Fault> {
+        let mut meta = query::meta(&*self.view())?;
+        change(&mut meta);
+        self.write([(keys::META.to_vec(), Some(meta.to_bytes().into()))]);
+        Ok(())
+    }
+}
+
+/// Activates a module in a copy, with all steps of its migration. The caller may wait or give up between them.
+#[derive(Debug)]
+pub struct Activation<'a, S> {
+    state: &'a S,
+    next: Operation,
+    /// The replicated time before the first step.
+    time_us: u64,
+    pub steps: u32,
+    pub fuel: u64,
+    pub failure: Option<NotActivated>,
+    /// The state is being migrated to another module.
+    pub is_refused: bool,
+}
+
+impl<'a, S: TrialState> Activation<'a, S> {
+    pub fn new(state: &'a S, operation: Operation) -> Result<Self, Fault> {
+        let (next, time_us) = (operation, query::meta(&*state.view())?.time_us);
+        Ok(Self { state, next, time_us, steps: 0, fuel: 0, failure: None, is_refused: false })
+    }
+
+    /// Returns true if another step follows. After a failure, the steps undo the migration.
+    pub fn step(&mut self, modules: &dyn Modules, seed: [u8; 16]) -> Result<bool, Fault> {
+        // With time 0, the replicated clock advances by a microsecond.
+        let entry = Entry { time_us: 0, seed, operations: vec![self.next.clone()] };
+        let mut applied = self.state.apply(modules, TRIAL_INDEX, &entry, &[])?;
+        self.steps += 1;
+        self.fuel += applied.stats.fuel;
+        match applied.results.pop() {
+            Some(OperationResult::NotActivated(why)) => self.failure = Some(why),
+            Some(OperationResult::Refused(_)) if self.steps == 1 => self.is_refused = true,
+            _ => {}
+        }
+        if let Some(number) = applied.migration_step.filter(|_| !self.is_refused) {
+            self.next = Operation::MigrationStep { number };
+            return Ok(true);
+        }
+        // The replaced module does not get these entries, but both modules must see the same time.
+        self.state.change_meta(|meta| meta.time_us = self.time_us)?;
+        Ok(false)
+    }
+}
