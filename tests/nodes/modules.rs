@@ -13,8 +13,9 @@ use quorate_core::module::{
 };
 use quorate_core::state::{Fault, Order, StateView as _, Visit};
 use quorate_core::{keys, query, stored_modules};
+use quorate_engine::Diagnostic;
 use quorate_node::modules::{
-    ActivatedModule, ActivationRequest, Error, LogLine, ModuleLogEvent, ModuleManager, Quorum,
+    ActivatedModule, ActivationRequest, Error, LogLine, ModuleManager, Quorum,
 };
 use quorate_protocol::v2::Outcome;
 use quorate_raft::NotLeader;
@@ -450,7 +451,7 @@ async fn failed_rollback_changes_no_data_and_tells_the_reason() {
             let lines = &failed[0].lines;
             assert!(lines.iter().all(|line| line.module == hash(&active)), "{failed:?}");
             let is_panic = |line: &LogLine| {
-                matches!(&line.event, ModuleLogEvent::Panicked { file, line: 17, .. }
+                matches!(&line.event, Diagnostic::Panicked { file, line: 17, .. }
                     if file == "src/tally.rs")
             };
             assert_eq!(lines.iter().any(is_panic), migrate_down == PANICS, "{failed:?}");

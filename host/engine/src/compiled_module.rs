@@ -21,6 +21,11 @@ pub(crate) const EXPORTS: [(Export, &str); 11] = [
     (Export::UserQuery, "_quorate_user_query"),
 ];
 
+/// Returns the name of an export in the module's code.
+pub fn export_name(export: Export) -> &'static str {
+    EXPORTS[export as usize].1
+}
+
 /// Optional export that initialises the runtime of some languages, as in a WASI reactor.
 pub(crate) const INITIALIZE: &str = "_initialize";
 

@@ -38,7 +38,6 @@ impl LogLevel {
 
 /// Message from a module, or about it. Texts contain no control characters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Diagnostic {
     /// The module logged a line.
     Logged { level: LogLevel, text: String },

@@ -30,6 +30,7 @@ mod stack;
 pub use admission::{ModuleInspection, ModuleItem, inspect};
 pub use cache::{CodeCache, CodeKey, EngineKey, FileCache};
 pub use code_reuse::compile_reusing;
+pub use compiled_module::export_name;
 pub use compiler::{CompilerProcess, compile};
 pub use config::{
     INSTANCES_MAX, LEVEL, MEMORY_BYTES_CEILING, TABLE_ELEMENTS_MAX, THREAD_STACK_BYTES,

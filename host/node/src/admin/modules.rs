@@ -20,7 +20,7 @@ use quorate_core::query;
 use quorate_core::records::{Activation, ActivationKind, MigrationPhase};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::stored_modules;
-use quorate_engine::LogLevel;
+use quorate_engine::{Diagnostic, LogLevel, export_name};
 use quorate_schema::Schema;
 use serde::Deserialize;
 use tokio::sync::SemaphorePermit;
@@ -29,8 +29,7 @@ use super::error::HttpError;
 use super::request::{JsonBody, Params, wait_time};
 use super::state::AdminState;
 use crate::modules::{
-    ActivationRequest, Error, FailedActivation, Loader, LogLine, LogSelection, ModuleLog,
-    ModuleLogEvent, Quorum, export_name,
+    ActivationRequest, Error, FailedActivation, Loader, LogLine, LogSelection, ModuleLog, Quorum,
 };
 use crate::raft_group::RaftGroup;
 
@@ -387,20 +386,23 @@ fn log_line(line: LogLine) -> ModuleLine {
         ..ModuleLine::default()
     };
     match line.event {
-        ModuleLogEvent::Logged { level, text } => {
+        Diagnostic::Logged { level, text } => {
             ModuleLine { kind: LineKind::Log, level: Some(line_level(level)), text, ..common }
         }
-        ModuleLogEvent::Dropped { lines } => {
+        Diagnostic::HookFailed { text } => {
+            ModuleLine { kind: LineKind::Log, level: Some(LineLevel::Error), text, ..common }
+        }
+        Diagnostic::LogLinesDropped { lines } => {
             ModuleLine { kind: LineKind::Dropped, text: lines.to_string(), ..common }
         }
-        ModuleLogEvent::Panicked { message, file, line } => ModuleLine {
+        Diagnostic::Panicked { message, file, line } => ModuleLine {
             kind: LineKind::Panic,
             text: message,
             file: Some(file),
             line: Some(line),
             ..common
         },
-        ModuleLogEvent::Trapped { trap, export, backtrace, fuel } => ModuleLine {
+        Diagnostic::Trapped { trap, export, backtrace, fuel } => ModuleLine {
             kind: LineKind::Trap,
             text: trap.slug().to_owned(),
             export: Some(export_name(export).to_owned()),

@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::http::StatusCode;
 use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
+use quorate_engine::PayloadKind as Kind;
 use quorate_gateway::converter::{ConversionError, Converter};
 use quorate_storage::state::AppliedView;
 use serde_json::value::RawValue;
@@ -53,15 +54,22 @@ pub(super) async fn convert(
 /// A valid request.
 #[derive(Debug)]
 enum Conversion {
-    FromJson { kind: quorate_engine::PayloadKind, json: String },
-    ToJson { kind: quorate_engine::PayloadKind, payload: Vec<u8>, index: Option<u64> },
+    FromJson { kind: Kind, json: String },
+    ToJson { kind: Kind, payload: Vec<u8>, index: Option<u64> },
 }
 
 impl TryFrom<ConversionRequest> for Conversion {
     type Error = HttpError;
 
     fn try_from(request: ConversionRequest) -> Result<Self, HttpError> {
-        let kind = request.kind.into();
+        let kind = match request.kind {
+            PayloadKind::Command => Kind::Command,
+            PayloadKind::Response => Kind::Response,
+            PayloadKind::Query => Kind::Query,
+            PayloadKind::Answer => Kind::Answer,
+            PayloadKind::Request => Kind::Request,
+            PayloadKind::Error => Kind::ApplicationError,
+        };
         match (request.json, request.payload, request.index) {
             (Some(json), None, None) => {
                 Ok(Self::FromJson { kind, json: Box::<str>::from(json).into() })
@@ -90,19 +98,6 @@ fn module_json(json: String) -> Result<Box<RawValue>, HttpError> {
         let message = format!("the module did not return valid JSON: {error}");
         HttpError::new(StatusCode::UNPROCESSABLE_ENTITY, ErrorCode::ViewRefused, message)
     })
-}
-
-impl From<PayloadKind> for quorate_engine::PayloadKind {
-    fn from(kind: PayloadKind) -> Self {
-        match kind {
-            PayloadKind::Command => Self::Command,
-            PayloadKind::Response => Self::Response,
-            PayloadKind::Query => Self::Query,
-            PayloadKind::Answer => Self::Answer,
-            PayloadKind::Request => Self::Request,
-            PayloadKind::Error => Self::ApplicationError,
-        }
-    }
 }
 
 impl From<ConversionError> for HttpError {

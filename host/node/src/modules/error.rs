@@ -5,11 +5,12 @@ use std::fmt;
 use quorate_core::module::{ModuleHash, ModuleRejection, Trap};
 use quorate_core::records::NotActivated;
 use quorate_core::state::Fault;
+use quorate_engine::{Diagnostic, export_name};
 use quorate_raft::NotLeader;
 use quorate_raft::rpc::Readiness;
 use quorate_raft::types::NodeId;
 
-use super::log::{FailedActivation, LogLine, ModuleLogEvent, export_name};
+use super::log::{FailedActivation, LogLine};
 
 /// Every error but [`Error::OutcomeUnknown`] means that the active module has not changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -106,10 +107,10 @@ impl ActivationFailure {
     fn with_lines(code: &'static str, mut message: String, lines: Vec<LogLine>) -> Self {
         for line in lines {
             match line.event {
-                ModuleLogEvent::Panicked { message: panic, file, line } => {
+                Diagnostic::Panicked { message: panic, file, line } => {
                     message += &format!("\n  panicked at {file}:{line}: {panic}");
                 }
-                ModuleLogEvent::Trapped { trap, export, backtrace, fuel } => {
+                Diagnostic::Trapped { trap, export, backtrace, fuel } => {
                     message += &format!("\n  in {}", export_name(export));
                     if let Some(fuel) = fuel
                         && trap == Trap::OutOfFuel
@@ -120,7 +121,7 @@ impl ActivationFailure {
                         message += &format!("\n    {function}");
                     }
                 }
-                ModuleLogEvent::Logged { .. } | ModuleLogEvent::Dropped { .. } => {}
+                _ => {}
             }
         }
         Self { code, message }

@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_core::context::OperationId;
-use quorate_core::module::{Export, ModuleHash, Trap};
-use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink, FuelUsage, LogLevel};
-use tokio::sync::watch;
-
+use quorate_core::module::{Export, ModuleHash};
+use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink};
 use quorate_runtime::drive::Driver;
+use tokio::sync::watch;
 
 /// Lines and bytes that are kept.
 const LINES_MAX: usize = 4096;
@@ -31,33 +30,7 @@ pub struct LogLine {
     pub module: ModuleHash,
     /// The operation in the log that the module worked on. `None` for queries.
     pub place: Option<OperationId>,
-    pub event: ModuleLogEvent,
-}
-
-/// The content of a [`LogLine`]. Texts have no control characters.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ModuleLogEvent {
-    Logged {
-        level: LogLevel,
-        text: String,
-    },
-    /// An instance logged more lines than it may. The rest was dropped.
-    Dropped {
-        lines: u64,
-    },
-    Panicked {
-        message: String,
-        file: String,
-        line: u32,
-    },
-    Trapped {
-        trap: Trap,
-        export: Export,
-        /// The module's functions, innermost first.
-        backtrace: Vec<String>,
-        /// `None` for queries.
-        fuel: Option<FuelUsage>,
-    },
+    pub event: Diagnostic,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -174,8 +147,8 @@ impl ModuleLog {
                 continue;
             }
             match &line.event {
-                ModuleLogEvent::Panicked { .. } => panicked = Some(line),
-                ModuleLogEvent::Trapped { export, .. } => {
+                Diagnostic::Panicked { .. } => panicked = Some(line),
+                Diagnostic::Trapped { export, .. } => {
                     // A panic is logged right before the trap that it ends in.
                     let panic = panicked.take().filter(|panic| panic.module == line.module);
                     if matches!(
@@ -186,7 +159,7 @@ impl ModuleLog {
                         failed.lines.push(line.clone());
                     }
                 }
-                ModuleLogEvent::Logged { .. } | ModuleLogEvent::Dropped { .. } => {}
+                _ => {}
             }
         }
         failed.lines.truncate(FAILED_ACTIVATION_LINES_MAX);
@@ -211,69 +184,40 @@ impl ModuleLog {
 }
 
 impl DiagnosticSink for ModuleLog {
-    fn report(&self, origin: DiagnosticOrigin, diagnostic: Diagnostic) {
-        let event = match diagnostic {
-            Diagnostic::Logged { level, text } => ModuleLogEvent::Logged { level, text },
-            Diagnostic::HookFailed { text } => {
-                ModuleLogEvent::Logged { level: LogLevel::Error, text }
-            }
-            Diagnostic::LogLinesDropped { lines } => ModuleLogEvent::Dropped { lines },
-            Diagnostic::Panicked { message, file, line } => {
-                ModuleLogEvent::Panicked { message, file, line }
-            }
-            Diagnostic::Trapped { trap, export, backtrace, fuel } => {
-                ModuleLogEvent::Trapped { trap, export, backtrace, fuel }
-            }
-            // `Diagnostic` is non-exhaustive.
-            _ => return,
-        };
+    fn report(&self, origin: DiagnosticOrigin, event: Diagnostic) {
         let time_us = self.0.driver.wall_us();
         let mut kept = self.kept();
         let number = *self.0.newest.borrow() + 1;
         let line =
             LogLine { number, time_us, module: origin.module, place: origin.operation, event };
-        kept.bytes += bytes_of(&line);
+        kept.bytes += LINE_BYTES + text_bytes(&line.event);
         kept.lines.push_back(line);
         while kept.lines.len() > LINES_MAX || kept.bytes > BYTES_MAX {
             let Some(oldest) = kept.lines.pop_front() else {
                 break;
             };
-            kept.bytes -= bytes_of(&oldest);
+            kept.bytes -= LINE_BYTES + text_bytes(&oldest.event);
         }
         // The lock is still held, so that numbers are announced in order.
         self.0.newest.send_replace(number);
     }
 }
 
-/// Returns the name of an export in the module's code.
-pub(crate) fn export_name(export: Export) -> &'static str {
-    match export {
-        Export::Init => "quorate_init",
-        Export::Apply => "quorate_apply",
-        Export::Query => "quorate_query",
-        Export::Migrate => "quorate_migrate",
-        Export::MigrateDown => "quorate_migrate_down",
-        Export::CheckData => "quorate_check_data",
-        Export::PayloadFromJson => "quorate_payload_from_json",
-        Export::PayloadToJson => "quorate_payload_to_json",
-        Export::Prepare => "_quorate_prepare",
-        Export::UserCommand => "_quorate_user_command",
-        Export::UserQuery => "_quorate_user_query",
+/// Returns the length of the texts in a line.
+pub(super) fn text_bytes(event: &Diagnostic) -> usize {
+    match event {
+        Diagnostic::Logged { text, .. } | Diagnostic::HookFailed { text } => text.len(),
+        Diagnostic::LogLinesDropped { .. } => 0,
+        Diagnostic::Panicked { message, file, .. } => message.len() + file.len(),
+        Diagnostic::Trapped { backtrace, .. } => backtrace.iter().map(String::len).sum(),
     }
-}
-
-fn bytes_of(line: &LogLine) -> usize {
-    LINE_BYTES
-        + match &line.event {
-            ModuleLogEvent::Logged { text, .. } => text.len(),
-            ModuleLogEvent::Dropped { .. } => 0,
-            ModuleLogEvent::Panicked { message, file, .. } => message.len() + file.len(),
-            ModuleLogEvent::Trapped { backtrace, .. } => backtrace.iter().map(String::len).sum(),
-        }
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_core::module::Trap;
+    use quorate_engine::LogLevel;
+
     use super::*;
 
     fn say(log: &ModuleLog, module: u8, text: &str) {
@@ -360,7 +304,7 @@ mod tests {
             let panics = lines.unwrap_or_default().into_iter();
             panics
                 .filter_map(|line| match line.event {
-                    ModuleLogEvent::Panicked { message, .. } => Some(message),
+                    Diagnostic::Panicked { message, .. } => Some(message),
                     _ => None,
                 })
                 .collect()

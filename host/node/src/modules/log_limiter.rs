@@ -6,7 +6,7 @@ use quorate_engine::{Diagnostic, DiagnosticOrigin, DiagnosticSink};
 use quorate_runtime::drive::Driver;
 use quorate_zmtp::RateLimit;
 
-use super::log::ModuleLog;
+use super::log::{ModuleLog, text_bytes};
 
 const LINES_PER_SECOND: u64 = 50;
 const BYTES_PER_SECOND: u64 = 64 << 10;
@@ -30,19 +30,11 @@ impl<D: DiagnosticSink> ModuleLogLimiter<D> {
     }
 }
 
-fn length(diagnostic: &Diagnostic) -> usize {
-    match diagnostic {
-        Diagnostic::Logged { text, .. } | Diagnostic::HookFailed { text } => text.len(),
-        Diagnostic::Panicked { message, file, .. } => message.len() + file.len(),
-        Diagnostic::Trapped { backtrace, .. } => backtrace.iter().map(String::len).sum(),
-        _ => 0,
-    }
-}
-
 impl<D: DiagnosticSink> DiagnosticSink for ModuleLogLimiter<D> {
     fn report(&self, origin: DiagnosticOrigin, diagnostic: Diagnostic) {
         self.module_log.report(origin, diagnostic.clone());
-        let cost = Duration::from_secs_f64(length(&diagnostic) as f64 / BYTES_PER_SECOND as f64);
+        let cost =
+            Duration::from_secs_f64(text_bytes(&diagnostic) as f64 / BYTES_PER_SECOND as f64);
         let Some(dropped) = self.limit.admit_with_cost(cost, self.driver.now()) else {
             return;
         };
