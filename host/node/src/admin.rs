@@ -23,7 +23,6 @@ mod status;
 
 use std::sync::Arc;
 
-use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
@@ -37,6 +36,7 @@ pub use hash::hash_router;
 pub use log::read_log;
 pub use quorate_http::server::HttpServer;
 pub use server::serve;
+use state::Admin;
 pub(crate) use state::AdminState;
 
 use crate::identity::seconds_left;
@@ -101,7 +101,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
 }
 
 async fn plan(
-    admin: State<Arc<AdminState>>,
+    admin: Admin,
     params: request::Params<modules::DryRunParams>,
     body: axum::body::Body,
 ) -> Result<impl IntoResponse, HttpError> {
@@ -115,7 +115,7 @@ async fn skip() -> HttpError {
         .hint("a node that panics exits; run `quorate repair skip --data-dir` on its host")
 }
 
-async fn metrics(State(admin): State<Arc<AdminState>>, headers: HeaderMap) -> impl IntoResponse {
+async fn metrics(admin: Admin, headers: HeaderMap) -> impl IntoResponse {
     let metrics = &admin.metrics;
     admin.client_socket.measure(metrics);
     if let Some(seconds) = admin.certificate().and_then(|tls| seconds_left(&tls, &admin.driver)) {

@@ -2,9 +2,6 @@
 //!
 //! The reports are only in memory. A disk that is put back cannot bring an old one with it.
 
-use std::sync::Arc;
-
-use axum::extract::State;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
 use quorate_admin_api::{BackupReport, BackupReportKind, ReceivedBackupReport};
@@ -12,7 +9,7 @@ use quorate_runtime::drive::Instant;
 
 use super::error::HttpError;
 use super::request::JsonBody;
-use super::state::AdminState;
+use super::state::Admin;
 
 pub(super) const PATH: &str = "/v1/backup";
 /// Both kinds of reports for eight archives.
@@ -43,7 +40,7 @@ impl BackupReports {
 }
 
 pub(super) async fn receive(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     JsonBody(mut report): JsonBody<BackupReport>,
 ) -> Result<StatusCode, HttpError> {
     if report.kind == BackupReportKind::Unknown {

@@ -3,33 +3,30 @@
 use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::State;
 use quorate_admin_api::{Collections, DataAt, Entries, EntrySelection, PAGE_ENTRIES_MAX, data};
 use quorate_core::query;
 use quorate_core::state::{Fault, StateView};
 
-use super::error::HttpError;
-use super::request::{Freshness, Params};
-use super::state::AdminState;
+use super::error::{HttpError, Reply};
+use super::request::{Freshness, Params, page_limit};
+use super::state::{Admin, AdminState};
 
 /// The exact size of a collection would need a scan of all its keys.
 const COUNTED_KEYS_MAX: u64 = 1000;
 
 pub(super) async fn collections(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     Params(Freshness { stale }): Params<Freshness>,
-) -> Result<Json<DataAt<Collections>>, HttpError> {
+) -> Reply<DataAt<Collections>> {
     read(&admin, stale, |state| data::collections(state, COUNTED_KEYS_MAX)).await
 }
 
 pub(super) async fn entries(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     Params(selection): Params<EntrySelection>,
-) -> Result<Json<DataAt<Entries>>, HttpError> {
+) -> Reply<DataAt<Entries>> {
     data::collection_prefix(&selection.collection).map_err(HttpError::invalid)?;
-    if !(1..=PAGE_ENTRIES_MAX).contains(&selection.limit) {
-        return Err(HttpError::invalid(format!("limit must be between 1 and {PAGE_ENTRIES_MAX}")));
-    }
+    page_limit(Some(selection.limit), PAGE_ENTRIES_MAX)?;
     if selection.key.is_some() && (selection.prefix.is_some() || selection.after.is_some()) {
         return Err(HttpError::invalid("key cannot be combined with prefix or after"));
     }
@@ -40,7 +37,7 @@ async fn read<T: Send + 'static>(
     admin: &AdminState,
     stale: bool,
     read: impl FnOnce(&mut Arc<dyn StateView>) -> Result<T, Fault> + Send + 'static,
-) -> Result<Json<DataAt<T>>, HttpError> {
+) -> Reply<DataAt<T>> {
     let view = admin.current_group(stale).await?.state().view();
     let index = view.applied_index();
     let data = admin.driver.blocking(move || read(&mut query::visible_state(view)?)).await?;

@@ -9,6 +9,9 @@ use quorate_admin_api::{ApiError, ErrorBody, ErrorCode};
 use quorate_core::state::Fault;
 use quorate_raft::NotLeader;
 
+/// The result of a handler that answers with JSON.
+pub(super) type Reply<T> = Result<Json<T>, HttpError>;
+
 /// An HTTP status with its JSON body. The handlers map every error of the node to this type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpError {

@@ -11,7 +11,7 @@ use quorate_raft::machine::ApplyStatus;
 use quorate_runtime::drive::Driver;
 use serde::Deserialize;
 
-use super::error::HttpError;
+use super::error::{HttpError, Reply};
 use super::request::{Params, wait_time};
 
 /// Serves the hashes of `apply_status`. Tests of the command line use this route without a node.
@@ -31,7 +31,7 @@ struct HashParams {
 async fn hash(
     State((apply_status, driver)): State<(Arc<ApplyStatus>, Driver)>,
     Params(params): Params<HashParams>,
-) -> Result<Json<HashAt>, HttpError> {
+) -> Reply<HashAt> {
     let mut applied = apply_status.applied();
     let index = match params.index {
         Some(0) => return Err(HttpError::invalid("the first entry has index 1")),

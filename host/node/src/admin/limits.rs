@@ -1,9 +1,6 @@
 //! `/v1/limits`: shows and changes the replicated limits.
 
-use std::sync::Arc;
-
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use quorate_admin_api::{ErrorCode, LimitChanges, LimitsInfo};
 use quorate_core::entry::Operation;
@@ -12,15 +9,13 @@ use quorate_core::query;
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_raft::ProposeError;
 
-use super::error::HttpError;
+use super::error::{HttpError, Reply};
 use super::request::JsonBody;
-use super::state::AdminState;
+use super::state::Admin;
 use crate::compat;
 use crate::raft_group::RaftGroup;
 
-pub(super) async fn show(
-    State(admin): State<Arc<AdminState>>,
-) -> Result<Json<LimitsInfo>, HttpError> {
+pub(super) async fn show(admin: Admin) -> Reply<LimitsInfo> {
     let group = admin.group()?;
     let view = group.state().view();
     let index = view.applied_index();
@@ -29,9 +24,9 @@ pub(super) async fn show(
 }
 
 pub(super) async fn set(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     JsonBody(changes): JsonBody<LimitChanges>,
-) -> Result<Json<LimitsInfo>, HttpError> {
+) -> Reply<LimitsInfo> {
     if changes.set.is_empty() {
         return Err(HttpError::invalid("name at least one limit to set"));
     }

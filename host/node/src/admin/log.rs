@@ -1,10 +1,8 @@
 //! `/v1/log` and `/v1/archive`: committed entries for a backup, and the place of this node's own archive.
 
 use std::io;
-use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use quorate_admin_api::{ArchiveInfo, ErrorCode};
@@ -14,7 +12,7 @@ use serde::Deserialize;
 
 use super::error::HttpError;
 use super::request::Params;
-use super::state::AdminState;
+use super::state::Admin;
 use crate::raft_group::RaftGroup;
 
 #[derive(Deserialize)]
@@ -26,7 +24,7 @@ pub(super) struct LogParams {
 }
 
 pub(super) async fn log(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     Params(LogParams { from, cluster }): Params<LogParams>,
 ) -> Result<Response, HttpError> {
     let group = admin.group()?;
@@ -91,6 +89,6 @@ pub async fn read_log(group: &RaftGroup, from: u64) -> Result<LogPart, Fault> {
     Ok(LogPart::Entries(Segment { cluster, hash, entries }))
 }
 
-pub(super) async fn archive(State(admin): State<Arc<AdminState>>) -> Json<ArchiveInfo> {
+pub(super) async fn archive(admin: Admin) -> Json<ArchiveInfo> {
     Json(ArchiveInfo { directory: admin.archive.get().cloned() })
 }

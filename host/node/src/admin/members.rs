@@ -1,20 +1,19 @@
 //! `/v1/members` and `/v1/drain`: the members of the cluster, and changes of them.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use quorate_admin_api::{Done, Drain, ErrorCode, Invitation, MemberStatus, NewMember, rfc3339};
 use quorate_core::query;
 use quorate_core::records::{MembershipPlan, PlannedMember};
 use quorate_raft::ProposeError;
 use quorate_raft::types::NodeId;
 
-use super::error::HttpError;
+use super::error::{HttpError, Reply};
 use super::request::JsonBody;
-use super::state::AdminState;
+use super::state::Admin;
 use crate::config::JoinToken;
 use crate::tasks::members::{LAG_MAX, Members};
 
@@ -23,37 +22,23 @@ const INVITATION_TIME: Duration = Duration::from_secs(3600);
 /// Largest number of nodes in a plan.
 const NODES_MAX: usize = 64;
 
-pub(super) async fn list(
-    State(admin): State<Arc<AdminState>>,
-) -> Result<Json<Vec<MemberStatus>>, HttpError> {
+pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {
     Ok(Json(admin.group()?.members().list().await?))
 }
 
-pub(super) async fn invite(
-    State(admin): State<Arc<AdminState>>,
-    JsonBody(new): JsonBody<NewMember>,
-) -> Result<Json<Invitation>, HttpError> {
+pub(super) async fn invite(admin: Admin, JsonBody(new): JsonBody<NewMember>) -> Reply<Invitation> {
     Ok(Json(admin.group()?.members().invite(new.replaces).await?))
 }
 
-pub(super) async fn remove(
-    State(admin): State<Arc<AdminState>>,
-    Path(node): Path<NodeId>,
-) -> Result<Json<Done>, HttpError> {
+pub(super) async fn remove(admin: Admin, Path(node): Path<NodeId>) -> Reply<Done> {
     admin.group()?.members().remove(node).await.map(|()| Json(Done {}))
 }
 
-pub(super) async fn lead(
-    State(admin): State<Arc<AdminState>>,
-    Path(node): Path<NodeId>,
-) -> Result<Json<Done>, HttpError> {
+pub(super) async fn lead(admin: Admin, Path(node): Path<NodeId>) -> Reply<Done> {
     admin.group()?.members().make_leader(node).await.map(|()| Json(Done {}))
 }
 
-pub(super) async fn drain(
-    State(admin): State<Arc<AdminState>>,
-    JsonBody(drain): JsonBody<Drain>,
-) -> Result<Json<Drain>, HttpError> {
+pub(super) async fn drain(admin: Admin, JsonBody(drain): JsonBody<Drain>) -> Reply<Drain> {
     admin.group()?.members().set_drained(drain.drained);
     Ok(Json(drain))
 }

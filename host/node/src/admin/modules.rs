@@ -1,12 +1,11 @@
 //! `/v1/modules`: uploads modules, tries them out, activates them, and shows what they logged.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use quorate_admin_api::{
@@ -25,9 +24,9 @@ use quorate_schema::Schema;
 use serde::Deserialize;
 use tokio::sync::SemaphorePermit;
 
-use super::error::HttpError;
-use super::request::{JsonBody, Params, wait_time};
-use super::state::AdminState;
+use super::error::{HttpError, Reply};
+use super::request::{JsonBody, Params, page_limit, wait_time};
+use super::state::{Admin, AdminState};
 use crate::modules::{
     ActivationRequest, Error, FailedActivation, Loader, LogLine, LogSelection, ModuleLog, Quorum,
 };
@@ -40,9 +39,7 @@ const CHECK_TIME_DEFAULT: Duration = Duration::from_secs(10);
 /// The whole dry run must end before the server closes its connection, after six minutes.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(240);
 
-pub(super) async fn overview(
-    State(admin): State<Arc<AdminState>>,
-) -> Result<Json<ModuleOverview>, HttpError> {
+pub(super) async fn overview(admin: Admin) -> Reply<ModuleOverview> {
     let group = admin.group()?;
     let view = group.state().view();
     let index = view.applied_index();
@@ -51,10 +48,7 @@ pub(super) async fn overview(
     Ok(Json(admin.driver.blocking(read).await?))
 }
 
-pub(super) async fn upload(
-    State(admin): State<Arc<AdminState>>,
-    body: Body,
-) -> Result<Json<UploadedModuleInfo>, HttpError> {
+pub(super) async fn upload(admin: Admin, body: Body) -> Reply<UploadedModuleInfo> {
     let group = admin.group()?;
     let _permit = upload_permit(&admin)?;
     let code = module_bytes(group, body, 0).await?;
@@ -82,10 +76,10 @@ pub(super) struct DryRunParams {
 }
 
 pub(super) async fn dry_run(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     Params(params): Params<DryRunParams>,
     body: Body,
-) -> Result<Json<DryRunReport>, HttpError> {
+) -> Reply<DryRunReport> {
     let argument_bytes = params.argument_bytes;
     if argument_bytes > ARGUMENT_BYTES_MAX {
         return Err(argument_too_long());
@@ -111,11 +105,11 @@ pub(super) struct CheckParams {
 }
 
 pub(super) async fn check(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     Path(hash): Path<String>,
     Params(params): Params<CheckParams>,
     JsonBody(options): JsonBody<ActivationOptions>,
-) -> Result<Json<CheckReport>, HttpError> {
+) -> Reply<CheckReport> {
     let request = activation_request(&hash, &options)?;
     let checks_data = params.data != Some(false) && !options.skip_data_check;
     Ok(Json(admin.group()?.modules().check(&request, checks_data, &options.accept).await?))
@@ -145,10 +139,10 @@ fn activation_request(
 }
 
 pub(super) async fn activate(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     Path(hash): Path<String>,
     JsonBody(options): JsonBody<ActivationOptions>,
-) -> Result<Json<ActivatedModuleInfo>, HttpError> {
+) -> Reply<ActivatedModuleInfo> {
     let request = activation_request(&hash, &options)?;
     let modules = admin.group()?.modules();
     if !options.skip_data_check {
@@ -163,20 +157,14 @@ pub(super) async fn activate(
 }
 
 /// Returns the schema of a stored module, or of the module `active`.
-pub(super) async fn schema(
-    State(admin): State<Arc<AdminState>>,
-    Path(hash): Path<String>,
-) -> Result<Json<serde_json::Value>, HttpError> {
+pub(super) async fn schema(admin: Admin, Path(hash): Path<String>) -> Reply<serde_json::Value> {
     let view = admin.group()?.state().view();
     let module = if hash == "active" { None } else { Some(module_hash(&hash)?) };
     let schema = admin.driver.blocking(move || Schema::stored(&*view, module)).await?;
     let schema = schema.ok_or_else(|| {
-        HttpError::new(
-            StatusCode::NOT_FOUND,
-            ErrorCode::NoSchema,
-            "there is no module with a schema",
-        )
-        .hint("build it with `quorate module build`, and deploy it again")
+        let message = "there is no module with a schema";
+        HttpError::new(StatusCode::NOT_FOUND, ErrorCode::NoSchema, message)
+            .hint("build it with `quorate module build`, and deploy it again")
     })?;
     Ok(Json(schema.document().clone()))
 }
@@ -194,14 +182,8 @@ pub(super) struct LogParams {
     limit: Option<usize>,
 }
 
-pub(super) async fn log(
-    State(admin): State<Arc<AdminState>>,
-    Params(params): Params<LogParams>,
-) -> Result<Json<ModuleLines>, HttpError> {
-    let limit = params.limit.unwrap_or(LINES_MAX);
-    if !(1..=LINES_MAX).contains(&limit) {
-        return Err(HttpError::invalid(format!("limit must be between 1 and {LINES_MAX}")));
-    }
+pub(super) async fn log(admin: Admin, Params(params): Params<LogParams>) -> Reply<ModuleLines> {
+    let limit = page_limit(params.limit, LINES_MAX)?;
     let mut newest = admin.module_log.newest();
     let selection = LogSelection {
         // A restarted process counts from 1 again. A client that followed the old process gets
@@ -216,14 +198,11 @@ pub(super) async fn log(
     loop {
         let seen = *newest.borrow_and_update();
         let lines = admin.module_log.select(&selection);
-        let is_over = if lines.is_empty() {
-            tokio::select! {
+        let is_over = !lines.is_empty()
+            || tokio::select! {
                 () = &mut timeout => true,
                 changed = newest.changed() => changed.is_err(),
-            }
-        } else {
-            true
-        };
+            };
         if is_over {
             let last = lines.last().map_or(0, |last| last.number);
             let is_full = lines.len() == limit;

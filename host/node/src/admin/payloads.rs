@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::State;
 use axum::extract::rejection::BytesRejection;
 use axum::http::StatusCode;
 use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
@@ -13,14 +12,14 @@ use quorate_gateway::converter::{ConversionError, Converter};
 use quorate_storage::state::AppliedView;
 use serde_json::value::RawValue;
 
-use super::error::HttpError;
+use super::error::{HttpError, Reply};
 use super::request::BODY_BYTES_MAX;
-use super::state::AdminState;
+use super::state::{Admin, AdminState};
 
 pub(super) async fn convert(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     body: Result<Bytes, BytesRejection>,
-) -> Result<Json<ConversionResponse>, HttpError> {
+) -> Reply<ConversionResponse> {
     let body = body.map_err(|error| match error.status() {
         StatusCode::PAYLOAD_TOO_LARGE => {
             let message = format!("the body is longer than {} MiB", BODY_BYTES_MAX >> 20);

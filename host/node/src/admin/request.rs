@@ -48,6 +48,12 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     }
 }
 
+/// Checks the `limit` of a request for a page.
+pub(super) fn page_limit(limit: Option<usize>, max: usize) -> Result<usize, HttpError> {
+    let limit = Some(limit.unwrap_or(max)).filter(|limit| (1..=max).contains(limit));
+    limit.ok_or_else(|| HttpError::invalid(format!("limit must be between 1 and {max}")))
+}
+
 /// Converts the `wait-ms` of a request: how long the node may take to answer.
 pub(super) fn wait_time(milliseconds: u64) -> Duration {
     const WAIT_MAX: Duration = Duration::from_secs(30);

@@ -1,10 +1,9 @@
 //! `/v1/sessions`: lists, shows and closes sessions. Neither a secret nor its hash leaves the node.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use quorate_admin_api::{
     ClosedSession, ErrorCode, LiveSessionInfo, PAGE_SESSIONS_MAX, SessionInfo, SessionPage, rfc3339,
@@ -16,9 +15,9 @@ use quorate_gateway::{CloseRefused, SessionStatus};
 use quorate_protocol::SessionId;
 use serde::Deserialize;
 
-use super::error::HttpError;
-use super::request::Params;
-use super::state::AdminState;
+use super::error::{HttpError, Reply};
+use super::request::{Params, page_limit};
+use super::state::Admin;
 use crate::raft_group::RaftGroup;
 
 /// A page ends once its sessions have this many bytes: capabilities can be long.
@@ -31,31 +30,18 @@ pub(super) struct PageParams {
     limit: Option<usize>,
 }
 
-pub(super) async fn list(
-    State(admin): State<Arc<AdminState>>,
-    Params(params): Params<PageParams>,
-) -> Result<Json<SessionPage>, HttpError> {
+pub(super) async fn list(admin: Admin, Params(params): Params<PageParams>) -> Reply<SessionPage> {
     let after = params.after.as_deref().map(session_id).transpose()?;
-    let limit = params.limit.unwrap_or(PAGE_SESSIONS_MAX);
-    if !(1..=PAGE_SESSIONS_MAX).contains(&limit) {
-        let message = format!("limit must be between 1 and {PAGE_SESSIONS_MAX}");
-        return Err(HttpError::invalid(message));
-    }
+    let limit = page_limit(params.limit, PAGE_SESSIONS_MAX)?;
     Ok(Json(admin.group()?.sessions(after, limit).await?))
 }
 
-pub(super) async fn show(
-    State(admin): State<Arc<AdminState>>,
-    Path(id): Path<String>,
-) -> Result<Json<SessionInfo>, HttpError> {
+pub(super) async fn show(admin: Admin, Path(id): Path<String>) -> Reply<SessionInfo> {
     let id = session_id(&id)?;
     Ok(Json(admin.group()?.session(id).await?))
 }
 
-pub(super) async fn close(
-    State(admin): State<Arc<AdminState>>,
-    Path(id): Path<String>,
-) -> Result<Json<ClosedSession>, HttpError> {
+pub(super) async fn close(admin: Admin, Path(id): Path<String>) -> Reply<ClosedSession> {
     let id = session_id(&id)?;
     admin.group()?.close_session(id).await?;
     Ok(Json(ClosedSession { id: id.to_string(), outcome: "closed".to_owned() }))

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
@@ -19,9 +19,9 @@ use quorate_runtime::drive::{Driver, Instant};
 use quorate_storage::state::{SnapshotError, SnapshotReader, StateSnapshot, StateStore};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::error::HttpError;
+use super::error::{HttpError, Reply};
 use super::request::{Freshness, Params};
-use super::state::AdminState;
+use super::state::Admin;
 
 /// Each snapshot is a file as large as the state.
 const SNAPSHOTS_MAX: usize = 2;
@@ -30,23 +30,20 @@ const SNAPSHOTS_MAX: usize = 2;
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 pub(super) async fn begin(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     Params(Freshness { stale }): Params<Freshness>,
-) -> Result<Json<SnapshotInfo>, HttpError> {
+) -> Reply<SnapshotInfo> {
     let group = admin.current_group(stale).await?;
     Ok(Json(admin.snapshots.begin(group.state()).await?))
 }
 
-pub(super) async fn show(
-    State(admin): State<Arc<AdminState>>,
-    Path(id): Path<String>,
-) -> Result<Json<SnapshotInfo>, HttpError> {
+pub(super) async fn show(admin: Admin, Path(id): Path<String>) -> Reply<SnapshotInfo> {
     admin.group()?;
     Ok(Json(admin.snapshots.show(&id)?))
 }
 
 pub(super) async fn chunk(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     Path((id, number)): Path<(String, String)>,
 ) -> Result<impl IntoResponse, HttpError> {
     let number = number.parse();
@@ -59,10 +56,7 @@ pub(super) async fn chunk(
     Ok(([(header::CONTENT_TYPE, "application/octet-stream")], chunk))
 }
 
-pub(super) async fn end(
-    State(admin): State<Arc<AdminState>>,
-    Path(id): Path<String>,
-) -> Result<StatusCode, HttpError> {
+pub(super) async fn end(admin: Admin, Path(id): Path<String>) -> Result<StatusCode, HttpError> {
     admin.group()?;
     admin.snapshots.end(&id)?;
     Ok(StatusCode::NO_CONTENT)

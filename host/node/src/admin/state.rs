@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use axum::extract::State;
 use quorate_admin_api::{ErrorCode, Health};
 use quorate_core::module::Trap;
 use quorate_gateway::client_socket::ClientSocket;
@@ -25,6 +26,9 @@ use crate::raft_group::RaftGroup;
 const UPLOADS_MAX: usize = 2;
 /// Longest interval between two scrapes for which a failed node waits. Prometheus has 1 min by default.
 const SCRAPE_INTERVAL_MAX: Duration = Duration::from_secs(70);
+
+/// The first argument of a handler.
+pub(super) type Admin = State<Arc<AdminState>>;
 
 /// The node, as the admin API sees it. Exists before the node's files are open, so that operators
 /// can follow a long start.

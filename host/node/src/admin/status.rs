@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::sync::Arc;
 
 use axum::Json;
-use axum::extract::State;
 use axum::http::StatusCode;
 use quorate_admin_api::{
     ConsistencyCheckStatus, ConsistencyOutcome, Health, MemberInfo, ModuleStatus, Role, Status,
@@ -19,14 +17,14 @@ use quorate_runtime::build::BuildInfo;
 use serde::Deserialize;
 
 use super::request::Params;
-use super::state::AdminState;
+use super::state::{Admin, AdminState};
 use crate::identity::{NodeIdentity, expiry_warning};
 use crate::raft_group::RaftGroup;
 
 /// A node that has more committed entries than this to apply is not ready.
 const APPLY_LAG_MAX: u64 = 1024;
 
-pub(super) async fn status(State(admin): State<Arc<AdminState>>) -> Json<Status> {
+pub(super) async fn status(admin: Admin) -> Json<Status> {
     Json(admin.status())
 }
 
@@ -36,7 +34,7 @@ pub(super) struct ReadyParams {
 }
 
 pub(super) async fn readyz(
-    State(admin): State<Arc<AdminState>>,
+    admin: Admin,
     Params(params): Params<ReadyParams>,
 ) -> (StatusCode, String) {
     let is_verbose = params.verbose.is_some();
