@@ -10,7 +10,7 @@ import { type Bytes, host } from "./runtime.ts";
 import { describeIndexes, prepare } from "./store/activation.ts";
 import { checkData } from "./store/check.ts";
 import { type Migration, runStep } from "./store/migration.ts";
-import * as sessions from "./store/sessions.ts";
+import * as sessions from "./store/session-hooks.ts";
 import { describeTypes, rewriteValues, showKey } from "./store/stored.ts";
 import { fireTimer } from "./store/timers.ts";
 

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use self::inspector::{Format, count_options, fingerprint};
 use crate::error::{Error, Result};
-use crate::store::value_type;
+use crate::store::stored_type;
 
 /// Error of [`Codec::decode`]: the bytes are not an encoded value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -135,7 +135,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn __describe() -> Option<(&'static str, String)> {
-        Some((Self::NAME, value_type::describe::<T>(true)))
+        Some((Self::NAME, stored_type::describe::<T>(true)))
     }
 
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
@@ -252,7 +252,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Postcard {
     }
 
     fn __describe() -> Option<(&'static str, String)> {
-        Some((Self::NAME, value_type::describe::<T>(false)))
+        Some((Self::NAME, stored_type::describe::<T>(false)))
     }
 
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {

@@ -11,7 +11,7 @@ use crate::host::{Host, LOG_BYTES_MAX, Level};
 use crate::module::Module;
 use crate::random::Random;
 use crate::session::{SessionId, Timestamp};
-use crate::store::conversion::Conversions;
+use crate::store::migration::Conversions;
 use crate::store::{Store, StoreMut};
 use crate::wire::{self, Header};
 

@@ -9,7 +9,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::module::{Module, Timer};
-use crate::store::{activation, collection, conversion, stored};
+use crate::store::{activation, collection, migration, stored};
 use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
 
@@ -157,10 +157,10 @@ fn operation<M: Module>(
         (Export::Apply, Call::Unknown, _) => {}
         (Export::Init, Call::Init { argument }, _) => M::init(cx, argument)?,
         (Export::Migrate, Call::Migrate(step), _) => {
-            return conversion::migration_step(cx, step, M::migrate_step).map(Returned::from);
+            return migration::migration_step(cx, step, M::migrate_step).map(Returned::from);
         }
         (Export::MigrateDown, Call::Migrate(step), _) => {
-            return conversion::migration_step(cx, step, M::migrate_down_step).map(Returned::from);
+            return migration::migration_step(cx, step, M::migrate_down_step).map(Returned::from);
         }
         (Export::CheckData, Call::CheckData { start, is_prepared }, _) => {
             return collection::check_data::<M>(cx.store(), start, is_prepared)

@@ -10,7 +10,7 @@ pub(crate) mod bytes {
     use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-    use crate::store::value_type::meaning;
+    use crate::store::stored_type::meaning;
     use crate::store::{EncodeKey, Key};
 
     /// Bytes that are a base64 string in JSON, where a `Vec<u8>` is a list of numbers.

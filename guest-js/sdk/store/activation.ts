@@ -8,7 +8,7 @@ import { BAD } from "../types/mismatch.ts";
 import { t } from "../types/t.ts";
 import { Budget, STEP_BYTES } from "./budget.ts";
 import type { Collection } from "./collection.ts";
-import { sessionAfter } from "./sessions.ts";
+import { sessionAfter } from "./session-hooks.ts";
 
 /** The name of a table, the name of its index, and whether the index is unique. */
 const INDEX = t.tuple(t.string(), t.string(), t.boolean()).key;

@@ -10,7 +10,7 @@ import { fit } from "../types/fit.ts";
 import { BAD, reason, wrongType } from "../types/mismatch.ts";
 import type { AnyType, KeyCodec, KeyType } from "../types/type.ts";
 import type { Budget } from "./budget.ts";
-import type { CapabilityList } from "./sessions.ts";
+import type { CapabilityList } from "./session-hooks.ts";
 import { checkKey, past, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
 
 const { getAs, fromJsonAs, toJsonAs, toKeyAs, fromKeyAs } = host;

@@ -10,7 +10,7 @@ import type { Collection, FiredTimer } from "./collection.ts";
 import { cursor } from "./cursor.ts";
 import type { Job } from "./job.ts";
 import { idKey, idOf, isFree, type JobRecords, LOST_PER_SLOT_MAX, type Worker } from "./job-records.ts";
-import type { CapabilityList } from "./sessions.ts";
+import type { CapabilityList } from "./session-hooks.ts";
 import { cancelTimer, remove, setTimer } from "./store.ts";
 
 export const CAPABILITY_BYTES_MAX = 256;

@@ -19,7 +19,7 @@ use crate::session::{Capabilities, SessionEnd, SessionId, Timestamp};
 use crate::store::atomic::atomically;
 use crate::store::budget::Budget;
 use crate::store::collection::check_listed;
-use crate::store::conversion::each_entry;
+use crate::store::migration::each_entry;
 use crate::store::range::Bounds;
 use crate::store::stored::Stored;
 use crate::store::{Collection, Item, Map, Name, Timers, sealed};

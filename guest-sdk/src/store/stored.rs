@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use crate::codec::{Codec, Raw};
 use crate::module::Module;
-use crate::store::value_type::quoted;
+use crate::store::stored_type::quoted;
 use crate::store::{Key, Name};
 
 /// The type and the text of each field of a key.

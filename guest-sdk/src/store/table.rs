@@ -14,9 +14,9 @@ use crate::module::{Module, Timer};
 use crate::store::activation::IndexDescription;
 use crate::store::atomic::Writes;
 use crate::store::budget::{Budget, visit};
-use crate::store::index::IndexEntry;
 use crate::store::range::{Bounds, Cursor};
 use crate::store::stored::Stored;
+use crate::store::table_index::IndexEntry;
 use crate::store::{
     Collection, EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, Store, TableIndex, sealed,
 };
