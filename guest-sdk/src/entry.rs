@@ -9,7 +9,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::Host;
 use crate::module::{Module, Timer};
-use crate::store::{activation, collection, migration, stored};
+use crate::store::{activation, check, migration, session_hooks, stored};
 use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
 
@@ -118,27 +118,27 @@ fn operation<M: Module>(
             return encode::<M, M::Response>(&response).map(Returned::Response);
         }
         (Export::Apply, Call::SessionCreated { capabilities }, Some(session)) => {
-            collection::begin(cx, session, &capabilities)?;
+            session_hooks::begin(cx, session, &capabilities)?;
             M::session_created(cx, session, &capabilities)?;
         }
         (Export::Apply, Call::SessionExpired { reason, capabilities }, Some(session)) => {
             M::session_expired(cx, session, reason, &capabilities)?;
-            collection::end(cx, session, reason)?;
+            session_hooks::end(cx, session, reason)?;
         }
         (Export::Apply, Call::RequestAcknowledged { up_to }, Some(session)) => {
             M::request_acknowledged(cx, session, up_to)?;
         }
         (Export::Apply, Call::Timer { due, key, payload }, _) => {
             let timer = Timer { key, due, payload };
-            if !collection::timer(cx, &timer)? {
+            if !session_hooks::timer(cx, &timer)? {
                 M::timer(cx, timer)?;
             }
         }
         (Export::Apply, Call::SessionExists { capabilities }, Some(session)) => {
-            return activation::session_exists(cx, session, &capabilities);
+            return session_hooks::session_exists(cx, session, &capabilities);
         }
         (Export::Apply, Call::SessionGone, Some(session)) => {
-            return activation::session_gone(cx, session);
+            return session_hooks::session_gone(cx, session);
         }
         (Export::Apply, Call::DescribeTypes, _) => {
             return Ok(Returned::Response(stored::describe::<M>()));
@@ -163,8 +163,7 @@ fn operation<M: Module>(
             return migration::migration_step(cx, step, M::migrate_down_step).map(Returned::from);
         }
         (Export::CheckData, Call::CheckData { start, is_prepared }, _) => {
-            return collection::check_data::<M>(cx.store(), start, is_prepared)
-                .map(Returned::Response);
+            return check::check_data::<M>(cx.store(), start, is_prepared).map(Returned::Response);
         }
         (export, call, _) => panic!("the host called {export:?} with {call:?}"),
     }

@@ -1,19 +1,16 @@
 //! Brings the collections up to date when the module replaces another version (docs/module-abi.md,
-//! "Preparation" and "Existing sessions").
+//! "Preparation").
 //!
 //! The other version may have lacked an index or a whole collection. It has then written rows, and got
 //! sessions and timers, that the collections of this version know nothing about.
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::host::{Level, Order};
-use crate::log;
 use crate::module::Module;
-use crate::session::{Capabilities, SessionEnd, SessionId};
-use crate::store::atomic::atomically;
+use crate::session::SessionId;
 use crate::store::budget::Budget;
-use crate::store::range::past;
-use crate::store::{EncodeKey, Key, collection};
+use crate::store::session_hooks::session_after;
+use crate::store::{EncodeKey, Key};
 use crate::wire::Returned;
 
 /// The name of a table, the name of its index, and whether the index is unique.
@@ -53,53 +50,4 @@ pub(crate) fn prepare<M: Module>(
     }
     let first = session_after(cx, SessionId::from_bytes([0; 16]))?;
     Ok(Returned::Response([&[1], &*first].concat()))
-}
-
-/// Adds an existing session to the collections that lack it. Closes the session if the module refuses it.
-pub(crate) fn session_exists<M: Module>(
-    cx: &mut Context<'_, M>,
-    session: SessionId,
-    capabilities: &Capabilities,
-) -> Result<Returned> {
-    let adopted = atomically(cx, |cx| {
-        if collection::begin(cx, session, capabilities)? {
-            M::session_adopted(cx, session, capabilities)?;
-        }
-        Ok(())
-    });
-    if let Err(error) = adopted {
-        log!(cx, Level::Warn, "closing session {session}, which this module refuses: {error}");
-        cx.close_session(session);
-    }
-    session_after(cx, session).map(Returned::Response)
-}
-
-/// Removes a session whose end another version of the module got.
-pub(crate) fn session_gone<M: Module>(
-    cx: &mut Context<'_, M>,
-    session: SessionId,
-) -> Result<Returned> {
-    // Nobody could report to this collection meanwhile, so the attempts of the session's jobs do not count.
-    let reason = SessionEnd::ClosedByClient;
-    if atomically(cx, |cx| collection::end(cx, session, reason)).is_err() {
-        // The host repeats a timer that fails, but not this call.
-        collection::end_later(cx, session, reason);
-    }
-    session_after(cx, session).map(Returned::Response)
-}
-
-/// Returns the id of the next session that a collection has, or nothing.
-fn session_after<M: Module>(cx: &Context<'_, M>, last: SessionId) -> Result<Vec<u8>> {
-    let mut ids = Vec::new();
-    for prefix in M::COLLECTIONS.iter().filter_map(|collection| collection.sessions_prefix()) {
-        let start = past([&*prefix, &last.to_bytes()].concat());
-        let end = past(prefix.clone());
-        if start < end {
-            let found = cx.store().scan(&start, &end, Order::Ascending, 1, 0)?;
-            ids.extend(
-                found.iter().filter_map(|(key, _)| SessionId::decode(&mut &key[prefix.len()..])),
-            );
-        }
-    }
-    Ok(ids.into_iter().min().map_or_else(Vec::new, |id| id.to_bytes().to_vec()))
 }

@@ -1,28 +1,24 @@
 //! Jobs that clients do for a module.
 
 use std::fmt;
-use std::marker::PhantomData;
-use std::ops::{Bound, RangeBounds};
-use std::time::Duration;
 
-use schemars::JsonSchema;
-use serde::de::{DeserializeOwned, IgnoredAny};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-use crate::codec::{Codec, Json, Malformed, Raw, from_json, to_json};
+use crate::codec::{Json, to_json};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
-use crate::host::Level;
-use crate::log;
 use crate::module::{Module, Timer};
-use crate::session::{Capabilities, SessionEnd, SessionId, Timestamp};
+use crate::session::{Capabilities, SessionEnd, SessionId};
+#[cfg(doc)]
+use crate::store::Map;
 use crate::store::atomic::atomically;
-use crate::store::budget::Budget;
-use crate::store::collection::check_listed;
+use crate::store::job_records::{FAILED, JOB, JobRecords, ids_after};
+use crate::store::job_scheduler::{CAPABILITY_BYTES_MAX, JobScheduler};
 use crate::store::migration::each_entry;
-use crate::store::range::Bounds;
+use crate::store::session_hooks::check_listed;
 use crate::store::stored::Stored;
-use crate::store::{Collection, Item, Map, Name, Timers, sealed};
+use crate::store::{Collection, FailedJob, Job, JobTotals, sealed};
 
 /// Jobs for clients, such as mails to send: `const MAILS: Jobs<Mail> = Jobs::new("mails")`.
 ///
@@ -103,218 +99,7 @@ use crate::store::{Collection, Item, Map, Name, Timers, sealed};
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct Jobs<J> {
-    name: &'static str,
-    types: PhantomData<J>,
-}
-
-/// A job of [`Jobs`], as the module and the workers see it.
-///
-/// To change the attempts or the lease of a new job:
-///
-/// ```
-/// # use quorate_guest::Job;
-/// let job = Job { attempts_left: 3, lease_seconds: 600, ..Job::new("resize=v1", "cat.png") };
-/// ```
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schemars(inline)]
-pub struct Job<J> {
-    /// The jobs of a collection are numbered 1, 2, 3 and so on. 0 until the job is submitted.
-    pub id: u64,
-    /// The capability that a worker needs, with its value: `resize=v1`.
-    pub capability: String,
-    /// Description of the job.
-    pub payload: J,
-    /// State of the job.
-    pub state: JobState,
-    /// The worker that has the job now.
-    pub worker: Option<SessionId>,
-    /// Number of the last attempt, from 1. 0 if there was none.
-    pub attempt: u32,
-    /// Number of attempts that may still fail, including the current one. 10 for a new job.
-    pub attempts_left: u32,
-    /// The worker loses the job if it reports nothing for so many seconds. 60 for a new job.
-    pub lease_seconds: u32,
-    /// Reason why the last attempt failed.
-    pub error: Option<String>,
-}
-
-/// Names a job whose last attempt has failed. [`Jobs::failed`] returns the job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct FailedJob {
-    collection: &'static str,
-    id: u64,
-}
-
-/// State of a [`Job`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum JobState {
-    /// The job waits for a worker.
-    Waiting,
-    /// An attempt failed, and the job is tried again after a pause.
-    Pausing,
-    /// A worker has the job.
-    Running,
-    /// The last attempt failed.
-    Failed,
-}
-
-/// Numbers of jobs.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub struct JobTotals {
-    /// Number of all jobs since the start, which is also the id of the last one.
-    pub submitted: u64,
-    /// Number of jobs in the state [`JobState::Waiting`].
-    pub waiting: u64,
-    /// Number of jobs in the state [`JobState::Pausing`].
-    pub pausing: u64,
-    /// Number of jobs in the state [`JobState::Running`].
-    pub running: u64,
-    /// Number of jobs in the state [`JobState::Failed`].
-    pub failed: u64,
-    /// Number of jobs that workers have finished.
-    pub finished: u64,
-}
-
-/// Maximum size of a new job in JSON.
-const JOB_BYTES_MAX: usize = 128 << 10;
-/// An operation moves jobs to or from a worker until they reach this size. A timer moves the rest.
-const MOVED_AT_ONCE: Budget = Budget::new(64 << 10);
-/// Prefix of the timer that gives a worker more jobs. The collection and the session follow.
-const ASSIGN_TIMER: &[u8] = b"\0assign\0";
-/// Flag in the id of a timer: it restarts the leases and pauses of the jobs after that id. No job has such
-/// an id, so older releases ignore the timer.
-const RESTART: u64 = 1 << 63;
-/// Limits of one such timer.
-const RESTARTED_JOBS: u32 = 500;
-const RESTARTED_BYTES: usize = 256 << 10;
-/// Maximum length of an error text, in bytes. The rest is cut off.
-const ERROR_BYTES_MAX: usize = 1024;
-/// Maximum length of a capability with its value, in bytes.
-const CAPABILITY_BYTES_MAX: usize = 256;
-/// Maximum number of failed jobs that are kept. The oldest ones are deleted first.
-const FAILED_MAX: u64 = 10_000;
-/// Maximum pause before a failed job is tried again, in seconds.
-const PAUSE_SECONDS_MAX: u64 = 60;
-/// Name of the capability with the number of jobs that a worker takes at a time.
-const SLOTS_CAPABILITY: &str = "work-slots";
-/// Maximum number of jobs that a worker takes at a time.
-const SLOTS_MAX: usize = 32;
-/// Number of lost jobs for each slot, after which a worker without a report gets no more. A short
-/// interruption loses only one for each slot.
-const LOST_PER_SLOT_MAX: u32 = 3;
-
-// First fields of the keys.
-/// The key of a job, with its id.
-const JOB: u8 = 0;
-/// A waiting job, with its capability and id.
-const WAITING: u8 = 1;
-/// A failed job, with its id.
-const FAILED: u8 = 2;
-/// A worker, with its session.
-const WORKER: u8 = 3;
-/// A worker that can take another job, with one of its capabilities.
-const FREE: u8 = 4;
-
-/// Key of a free worker, ordered by the number of its jobs and [`Worker::since`]. The first one gets the
-/// next job.
-type FreeKey = ((u8, String), (u32, Timestamp), SessionId);
-
-/// A session with capabilities.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-struct Worker {
-    session: SessionId,
-    capabilities: Vec<String>,
-    slots: usize,
-    /// Ids of the jobs that the worker has.
-    jobs: Vec<u64>,
-    /// Time at which the worker last got or left a job.
-    since: Timestamp,
-    /// Number of jobs that the worker has lost since its last report.
-    lost: u32,
-}
-
-impl<J> Job<J> {
-    /// Creates a job for workers with a capability, such as `resize=v1`.
-    pub fn new(capability: impl Into<String>, payload: J) -> Self {
-        Self {
-            id: 0,
-            capability: capability.into(),
-            payload,
-            state: JobState::Waiting,
-            worker: None,
-            attempt: 0,
-            attempts_left: 10,
-            lease_seconds: 60,
-            error: None,
-        }
-    }
-
-    /// Returns the pause after the current attempt.
-    fn pause(&self) -> Duration {
-        let doublings = self.attempt.saturating_sub(1).min(16);
-        Duration::from_secs((1 << doublings).min(PAUSE_SECONDS_MAX))
-    }
-
-    fn lease(&self) -> Duration {
-        Duration::from_secs(self.lease_seconds.into())
-    }
-}
-
-impl JobTotals {
-    fn of(&mut self, state: JobState) -> &mut u64 {
-        match state {
-            JobState::Waiting => &mut self.waiting,
-            JobState::Pausing => &mut self.pausing,
-            JobState::Running => &mut self.running,
-            JobState::Failed => &mut self.failed,
-        }
-    }
-}
-
-/// Codec of the totals, which change with every job: a `u64` for each number.
-struct Numbers;
-
-impl Codec<JobTotals> for Numbers {
-    fn encode(totals: &JobTotals) -> Result<Vec<u8>> {
-        let JobTotals { submitted, waiting, pausing, running, failed, finished } = *totals;
-        let numbers = [submitted, waiting, pausing, running, failed, finished];
-        Ok(numbers.map(u64::to_be_bytes).concat())
-    }
-
-    fn decode(bytes: &[u8]) -> Result<JobTotals, Malformed> {
-        let numbers = bytes.as_chunks().0.iter().map(|number| u64::from_be_bytes(*number));
-        match numbers.collect::<Vec<_>>()[..] {
-            [submitted, waiting, pausing, running, failed, finished] => {
-                Ok(JobTotals { submitted, waiting, pausing, running, failed, finished })
-            }
-            _ => Err(Malformed::new("expected six numbers")),
-        }
-    }
-}
-
-impl Worker {
-    fn is_free(&self) -> bool {
-        self.jobs.len() < self.slots && self.lost < self.lost_max()
-    }
-
-    fn lost_max(&self) -> u32 {
-        LOST_PER_SLOT_MAX * self.slots as u32
-    }
-
-    fn leave(&mut self, job: u64, now: Timestamp) {
-        self.jobs.retain(|other| *other != job);
-        self.since = now;
-    }
-
-    /// Returns the keys of a free worker. Empty if the worker is not free.
-    fn free_keys(&self) -> impl Iterator<Item = FreeKey> {
-        let order = (self.jobs.len() as u32, self.since);
-        let capabilities = self.capabilities.iter().filter(|_| self.is_free());
-        capabilities.map(move |capability| ((FREE, capability.clone()), order, self.session))
-    }
+    records: JobRecords<J>,
 }
 
 impl<J> Jobs<J> {
@@ -324,8 +109,7 @@ impl<J> Jobs<J> {
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
     pub const fn new(name: &'static str) -> Self {
-        Name::new(name);
-        Self { name, types: PhantomData }
+        Self { records: JobRecords::new(name) }
     }
 
     /// Returns the number of jobs in each state, and of finished ones.
@@ -333,62 +117,14 @@ impl<J> Jobs<J> {
     /// # Errors
     /// [`Error::MALFORMED_STATE`].
     pub fn totals(&self, cx: &ReadContext<'_>) -> Result<JobTotals> {
-        Ok(self.stored_totals().get(cx)?.unwrap_or_default())
+        self.records.totals(cx)
     }
 
-    const fn stored_totals(&self) -> Item<JobTotals, Numbers> {
-        Item::new(self.name)
-    }
-
-    const fn jobs(&self) -> Map<(u8, u64), Job<J>> {
-        Map::new(self.name)
-    }
-
-    const fn waiting(&self) -> Map<((u8, String), u64), (), Raw> {
-        Map::new(self.name)
-    }
-
-    const fn failed_ids(&self) -> Map<(u8, u64), (), Raw> {
-        Map::new(self.name)
-    }
-
-    const fn workers(&self) -> Map<(u8, SessionId), Worker> {
-        Map::new(self.name)
-    }
-
-    const fn free(&self) -> Map<FreeKey, (), Raw> {
-        Map::new(self.name)
-    }
-
-    /// Timers for leases and pauses.
-    const fn timers(&self) -> Timers<u64> {
-        Timers::new(self.name)
-    }
-
-    fn assign_timer_prefix(&self) -> Vec<u8> {
-        [ASSIGN_TIMER, &Name(self.name).prefix()].concat()
-    }
-
-    /// Sets the timers of the next jobs after the id `after` again. A version of the module without this
-    /// collection may have got the timers, and the jobs would then never continue.
-    fn restart_timers<M: Module>(&self, cx: &mut Context<'_, M>, after: u64) -> Result<()> {
-        let (name, now) = (Name(self.name), cx.time());
-        let bounds = Bounds::of(name, &ids_after(JOB, after));
-        let mut last = None;
-        for (_, value) in bounds.first(cx.store(), RESTARTED_JOBS, RESTARTED_BYTES)? {
-            let job: Job<IgnoredAny> =
-                from_json(&value).map_err(|error| Error::malformed_state(self.name, &error))?;
-            match job.state {
-                JobState::Running => self.timers().set(cx, &job.id, now.after(job.lease())),
-                JobState::Pausing => self.timers().set(cx, &job.id, now.after(job.pause())),
-                JobState::Waiting | JobState::Failed => {}
-            }
-            last = Some(job.id);
-        }
-        if let Some(last) = last {
-            self.timers().set(cx, &(RESTART | last), now);
-        }
-        Ok(())
+    fn scheduler<'s, 'a, M: Module>(
+        &'s self,
+        cx: &'s mut Context<'a, M>,
+    ) -> JobScheduler<'s, 'a, J, M> {
+        JobScheduler { records: &self.records, cx }
     }
 }
 
@@ -403,7 +139,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         cx: &mut Context<'_, M>,
         mut convert: impl FnMut(W) -> J,
     ) -> Result<()> {
-        let name = Name(self.name);
+        let name = self.records.name;
         let prefix = name.key(&JOB);
         each_entry(cx, name, |cx, stored, value, budget| {
             if !stored.starts_with(&prefix) {
@@ -431,7 +167,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
     /// # Errors
     /// [`Error::MALFORMED_STATE`].
     pub fn get(&self, cx: &ReadContext<'_>, id: u64) -> Result<Option<Job<J>>> {
-        self.jobs().get(cx, &(JOB, id))
+        self.records.job(cx, id)
     }
 
     /// Returns the job for [`Module::job_failed`], or `None` if it belongs to another collection.
@@ -439,18 +175,10 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
     /// # Errors
     /// [`Error::MALFORMED_STATE`].
     pub fn failed(&self, cx: &ReadContext<'_>, job: FailedJob) -> Result<Option<Job<J>>> {
-        if job.collection != self.name {
+        if job.collection != self.records.name.0 {
             return Ok(None);
         }
         self.get(cx, job.id)
-    }
-
-    /// Returns a job that is to be moved, and counts its size.
-    fn load(&self, cx: &ReadContext<'_>, id: u64, budget: &mut Budget) -> Result<Option<Job<J>>> {
-        let name = Name(self.name);
-        let stored = cx.store().get(&name.key(&(JOB, id)))?;
-        budget.spend(stored.as_ref().map_or(0, Vec::len));
-        stored.map(|stored| name.decode_value::<Job<J>, Json>(&stored)).transpose()
     }
 
     /// Returns the jobs with larger ids than `id`, in order. They include the failed ones.
@@ -459,7 +187,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         cx: &'a ReadContext<'_>,
         id: u64,
     ) -> impl Iterator<Item = Result<Job<J>>> + use<'a, J> {
-        let jobs = self.jobs().range(cx, ids_after(JOB, id));
+        let jobs = self.records.jobs().range(cx, ids_after(JOB, id));
         jobs.map(|entry| entry.map(|(_, job)| job))
     }
 
@@ -471,8 +199,8 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         cx: &'a ReadContext<'_>,
         id: u64,
     ) -> impl Iterator<Item = Result<Job<J>>> + use<'a, J> {
-        let jobs = self.jobs();
-        let ids = self.failed_ids().keys(cx, ids_after(FAILED, id));
+        let jobs = self.records.jobs();
+        let ids = self.records.failed_ids().keys(cx, ids_after(FAILED, id));
         ids.filter_map(move |key| key.and_then(|(_, id)| jobs.get(cx, &(JOB, id))).transpose())
     }
 
@@ -486,7 +214,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         cx: &mut Context<'_, M>,
         mut job: Job<J>,
     ) -> Result<u64> {
-        check_listed::<M>(self.name);
+        check_listed::<M>(self.records.name.0);
         if !job.capability.contains('=') || job.capability.len() > CAPABILITY_BYTES_MAX {
             let text = format!(
                 "a job needs a capability such as resize=v1, of at most {CAPABILITY_BYTES_MAX} bytes"
@@ -496,7 +224,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         let id = self.totals(cx)?.submitted + 1;
         job.id = id;
         job.lease_seconds = job.lease_seconds.max(1);
-        atomically(cx, |cx| self.assign_or_wait(cx, job))?;
+        atomically(cx, |cx| self.scheduler(cx).assign_or_wait(job))?;
         Ok(id)
     }
 
@@ -511,7 +239,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         id: u64,
     ) -> Result<Job<J>> {
         let job = self.assigned(cx, id)?;
-        atomically(cx, |cx| self.delete(cx, &job, true))?;
+        atomically(cx, |cx| self.scheduler(cx).delete(&job, true))?;
         Ok(job)
     }
 
@@ -527,12 +255,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
     ) -> Result<()> {
         let session = cx.require_session()?;
         let job = self.assigned(cx, id)?;
-        let pause = job.pause();
-        atomically(cx, |cx| {
-            let failed = self.end_attempt(cx, job, error, Some(pause))?;
-            self.release(cx, session, id)?;
-            self.report(cx, failed)
-        })
+        atomically(cx, |cx| self.scheduler(cx).fail(session, job, error))
     }
 
     /// Starts the lease of a job again, because the calling session is still busy with it.
@@ -541,7 +264,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
     /// As [`Jobs::finish`].
     pub fn renew<M: Module>(&self, cx: &mut Context<'_, M>, id: u64) -> Result<()> {
         let job = self.assigned(cx, id)?;
-        self.start_lease(cx, &job);
+        self.scheduler(cx).start_timer(&job);
         Ok(())
     }
 
@@ -555,7 +278,8 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         id: u64,
     ) -> Result<Option<Job<J>>> {
         let job = self.get(cx, id)?;
-        job.iter().try_for_each(|job| atomically(cx, |cx| self.delete(cx, job, false)))?;
+        job.iter()
+            .try_for_each(|job| atomically(cx, |cx| self.scheduler(cx).delete(job, false)))?;
         Ok(job)
     }
 
@@ -567,254 +291,6 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
             Error::reserved(Error::NOT_ASSIGNED, text)
         })
     }
-
-    /// Gives a job to the free worker with the fewest jobs. If there is none, the job waits.
-    fn assign_or_wait<M: Module<Request: From<Job<J>>>>(
-        &self,
-        cx: &mut Context<'_, M>,
-        mut job: Job<J>,
-    ) -> Result<()> {
-        // The worker that has just lost the job does not get it again at once.
-        let last = job.worker.take();
-        let free = self.free().prefix(cx, &(FREE, job.capability.clone()));
-        let mut sessions = free.map(|entry| entry.map(|((_, _, session), ())| session));
-        let next =
-            sessions.find(|next| !matches!(next, Ok(next) if last == Some(*next))).transpose()?;
-        if let Some(session) = next {
-            return self.update_worker(cx, session, |cx, worker| self.assign(cx, worker, job));
-        }
-        self.waiting().insert(cx, &((WAITING, job.capability.clone()), job.id), &())?;
-        self.save(cx, &mut job, JobState::Waiting)
-    }
-
-    /// Gives a job to a worker, and sends the request.
-    fn assign<M: Module<Request: From<Job<J>>>>(
-        &self,
-        cx: &mut Context<'_, M>,
-        worker: &mut Worker,
-        mut job: Job<J>,
-    ) -> Result<()> {
-        worker.jobs.push(job.id);
-        worker.since = cx.time();
-        job.worker = Some(worker.session);
-        job.attempt += 1;
-        self.save(cx, &mut job, JobState::Running)?;
-        self.start_lease(cx, &job);
-        cx.send(worker.session, &job.into())
-    }
-
-    /// Gives waiting jobs to a worker, oldest first, until it has no free slot.
-    fn assign_waiting<M: Module<Request: From<Job<J>>>>(
-        &self,
-        cx: &mut Context<'_, M>,
-        worker: &mut Worker,
-    ) -> Result<()> {
-        let mut budget = MOVED_AT_ONCE;
-        while worker.is_free() {
-            let mut oldest = None;
-            for capability in &worker.capabilities {
-                let waiting = self.waiting().prefix(cx, &(WAITING, capability.clone())).next();
-                if let Some((key, ())) = waiting.transpose()? {
-                    oldest = oldest.filter(|(_, id)| *id < key.1).or(Some(key));
-                }
-            }
-            let Some(key) = oldest else {
-                break;
-            };
-            if budget.is_spent() {
-                let (prefix, now) = (self.assign_timer_prefix(), cx.time());
-                cx.set_timer([&*prefix, &worker.session.to_bytes()].concat(), now, b"");
-                break;
-            }
-            self.waiting().remove(cx, &key)?;
-            if let Some(job) = self.load(cx, key.1, &mut budget)? {
-                self.assign(cx, worker, job)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Takes a job away from a worker that has reported, and gives the worker others.
-    fn release<M: Module<Request: From<Job<J>>>>(
-        &self,
-        cx: &mut Context<'_, M>,
-        session: SessionId,
-        id: u64,
-    ) -> Result<()> {
-        self.update_worker(cx, session, |cx, worker| {
-            worker.leave(id, cx.time());
-            worker.lost = 0;
-            self.assign_waiting(cx, worker)
-        })
-    }
-
-    /// Takes a job away from a worker that has not reported in time.
-    fn end_lease<M: Module<Request: From<Job<J>>>>(
-        &self,
-        cx: &mut Context<'_, M>,
-        session: SessionId,
-        job: Job<J>,
-    ) -> Result<()> {
-        self.update_worker(cx, session, |cx, worker| {
-            worker.leave(job.id, cx.time());
-            worker.lost += 1;
-            if worker.lost == worker.lost_max() {
-                let name = self.name;
-                log!(
-                    cx,
-                    Level::Warn,
-                    "{name}: session {session} reports nothing, and gets no more jobs"
-                );
-            }
-            Ok(())
-        })?;
-        let failed = self.end_attempt(cx, job, "the worker did not report in time", None)?;
-        self.update_worker(cx, session, |cx, worker| self.assign_waiting(cx, worker))?;
-        self.report(cx, failed)
-    }
-
-    /// Handles an attempt that came to nothing. Without a pause, the job is tried again at once.
-    /// [`Jobs::report`] must get the result.
-    fn end_attempt<M: Module<Request: From<Job<J>>>>(
-        &self,
-        cx: &mut Context<'_, M>,
-        mut job: Job<J>,
-        error: &str,
-        pause: Option<Duration>,
-    ) -> Result<Option<FailedJob>> {
-        self.timers().cancel(cx, &job.id);
-        job.error = Some(error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned());
-        job.attempts_left = job.attempts_left.saturating_sub(1);
-        if job.attempts_left == 0 {
-            job.worker = None;
-            self.failed_ids().insert(cx, &(FAILED, job.id), &())?;
-            self.save(cx, &mut job, JobState::Failed)?;
-            return Ok(Some(FailedJob { collection: self.name, id: job.id }));
-        }
-        let Some(pause) = pause else {
-            return self.assign_or_wait(cx, job).map(|()| None);
-        };
-        job.worker = None;
-        let due = cx.time().after(pause);
-        self.timers().set(cx, &job.id, due);
-        self.save(cx, &mut job, JobState::Pausing).map(|()| None)
-    }
-
-    /// Calls the module for a failed job. The module may use this collection, so all workers must be
-    /// stored before.
-    fn report<M: Module>(&self, cx: &mut Context<'_, M>, failed: Option<FailedJob>) -> Result<()> {
-        let Some(failed) = failed else {
-            return Ok(());
-        };
-        M::job_failed(cx, failed)?;
-        self.delete_oldest_failed(cx)
-    }
-
-    fn delete_oldest_failed<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<()> {
-        let mut totals = self.totals(cx)?;
-        if totals.failed <= FAILED_MAX {
-            return Ok(());
-        }
-        let oldest = self.failed_ids().keys(cx, ids_after(FAILED, 0)).next().transpose()?;
-        let Some((_, id)) = oldest else {
-            return Ok(());
-        };
-        totals.failed -= 1;
-        self.stored_totals().set(cx, &totals)?;
-        self.failed_ids().remove(cx, &(FAILED, id))?;
-        self.jobs().remove(cx, &(JOB, id))
-    }
-
-    fn delete<M: Module<Request: From<Job<J>>>>(
-        &self,
-        cx: &mut Context<'_, M>,
-        job: &Job<J>,
-        is_finished: bool,
-    ) -> Result<()> {
-        let mut totals = self.totals(cx)?;
-        *totals.of(job.state) -= 1;
-        totals.finished += u64::from(is_finished);
-        self.stored_totals().set(cx, &totals)?;
-        self.jobs().remove(cx, &(JOB, job.id))?;
-        match job.state {
-            JobState::Waiting => {
-                self.waiting().remove(cx, &((WAITING, job.capability.clone()), job.id))?;
-            }
-            JobState::Failed => self.failed_ids().remove(cx, &(FAILED, job.id))?,
-            JobState::Pausing | JobState::Running => self.timers().cancel(cx, &job.id),
-        }
-        job.worker.map_or(Ok(()), |session| self.release(cx, session, job.id))
-    }
-
-    /// Stores a job in a new state.
-    fn save<M: Module>(
-        &self,
-        cx: &mut Context<'_, M>,
-        job: &mut Job<J>,
-        state: JobState,
-    ) -> Result<()> {
-        let mut totals = self.totals(cx)?;
-        let is_new = job.id > totals.submitted;
-        if is_new {
-            totals.submitted = job.id;
-        } else {
-            *totals.of(job.state) -= 1;
-        }
-        *totals.of(state) += 1;
-        self.stored_totals().set(cx, &totals)?;
-        job.state = state;
-        let value =
-            if is_new { Name(self.name).encode_value::<_, Json>(&*job)?.0 } else { to_json(job)? };
-        if is_new && value.len() > JOB_BYTES_MAX {
-            let text =
-                format!("a job of {} bytes, at most {JOB_BYTES_MAX} are stored", value.len());
-            return Err(Error::reserved(Error::VALUE_TOO_LARGE, text));
-        }
-        cx.store_mut().put(&Name(self.name).key(&(JOB, job.id)), &value)
-    }
-
-    fn start_lease<M: Module>(&self, cx: &mut Context<'_, M>, job: &Job<J>) {
-        let due = cx.time().after(job.lease());
-        self.timers().set(cx, &job.id, due);
-    }
-
-    /// Changes a worker, unless its session has ended.
-    fn update_worker<'a, M: Module>(
-        &self,
-        cx: &mut Context<'a, M>,
-        session: SessionId,
-        change: impl FnOnce(&mut Context<'a, M>, &mut Worker) -> Result<()>,
-    ) -> Result<()> {
-        let Some(old) = self.workers().get(cx, &(WORKER, session))? else {
-            return Ok(());
-        };
-        let mut new = old.clone();
-        change(cx, &mut new)?;
-        self.replace_worker(cx, Some(&old), Some(&new))
-    }
-
-    fn replace_worker<M: Module>(
-        &self,
-        cx: &mut Context<'_, M>,
-        old: Option<&Worker>,
-        new: Option<&Worker>,
-    ) -> Result<()> {
-        for key in old.into_iter().flat_map(Worker::free_keys) {
-            self.free().remove(cx, &key)?;
-        }
-        for key in new.into_iter().flat_map(Worker::free_keys) {
-            self.free().insert(cx, &key, &())?;
-        }
-        match (old, new) {
-            (_, Some(new)) => self.workers().insert(cx, &(WORKER, new.session), new),
-            (Some(old), None) => self.workers().remove(cx, &(WORKER, old.session)),
-            (None, None) => Ok(()),
-        }
-    }
-}
-
-fn ids_after(kind: u8, id: u64) -> impl RangeBounds<(u8, u64)> {
-    (Bound::Excluded((kind, id)), Bound::Included((kind, u64::MAX)))
 }
 
 impl<J> sealed::Sealed for Jobs<J> {}
@@ -825,34 +301,23 @@ where
     M: Module<Request: From<Job<J>>>,
 {
     fn name(&self) -> &'static str {
-        self.name
+        self.records.name.0
     }
 
     fn stored(&self) -> Vec<Stored> {
-        vec![Stored::new::<u64, Job<J>, Json>(self.name, "jobs").with_rows(JOB)]
+        vec![Stored::new::<u64, Job<J>, Json>(self.records.name.0, "jobs").with_rows(JOB)]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        match Name(self.name).strip(key)?.first() {
-            None => Collection::<M>::check_entry(&self.stored_totals(), key, value),
-            Some(&JOB) => self.jobs().check_entry(key, value),
-            Some(&WAITING) => self.waiting().check_entry(key, value),
-            Some(&FAILED) => self.failed_ids().check_entry(key, value),
-            Some(&WORKER) => self.workers().check_entry(key, value),
-            Some(_) => self.free().check_entry(key, value),
-        }
+        self.records.check_entry(key, value)
     }
 
     fn activate(&self, cx: &mut Context<'_, M>, _: bool) -> Result<()> {
-        let (totals, now) = (self.totals(cx)?, cx.time());
-        if totals.running + totals.pausing > 0 {
-            self.timers().set(cx, &RESTART, now);
-        }
-        Ok(())
+        self.scheduler(cx).activate()
     }
 
     fn sessions_prefix(&self) -> Option<Vec<u8>> {
-        Some(Name(self.name).key(&WORKER))
+        Some(self.records.workers_prefix())
     }
 
     fn begin(
@@ -861,87 +326,20 @@ where
         session: SessionId,
         capabilities: &Capabilities,
     ) -> Result<bool> {
-        let slots = capabilities.get(SLOTS_CAPABILITY).and_then(|slots| slots.parse().ok());
-        let capabilities: Vec<String> = capabilities
-            .iter()
-            .filter(|(name, _)| *name != SLOTS_CAPABILITY)
-            .map(|(name, value)| format!("{name}={value}"))
-            .filter(|capability| capability.len() <= CAPABILITY_BYTES_MAX)
-            .collect();
-        if capabilities.is_empty() || self.workers().contains(cx, &(WORKER, session))? {
-            return Ok(false);
-        }
-        let mut worker = Worker {
-            session,
-            capabilities,
-            slots: slots.unwrap_or(1).min(SLOTS_MAX),
-            jobs: Vec::new(),
-            since: cx.time(),
-            lost: 0,
-        };
-        self.assign_waiting(cx, &mut worker)?;
-        self.replace_worker(cx, None, Some(&worker))?;
-        Ok(true)
+        self.scheduler(cx).begin(session, capabilities)
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) -> Result<bool> {
-        let Some(mut worker) = self.workers().get(cx, &(WORKER, session))? else {
-            return Ok(true);
-        };
-        self.replace_worker(cx, Some(&worker), None)?;
-        // The oldest job gets the next free worker.
-        worker.jobs.sort_unstable();
-        let mut budget = MOVED_AT_ONCE;
-        while !worker.jobs.is_empty() {
-            if budget.is_spent() {
-                // Without slots, the worker only keeps the list of the other jobs.
-                worker.slots = 0;
-                self.replace_worker(cx, None, Some(&worker))?;
-                return Ok(false);
-            }
-            let job = self.load(cx, worker.jobs.remove(0), &mut budget)?;
-            let Some(mut job) = job.filter(|job| job.worker == Some(session)) else {
-                continue;
-            };
-            if reason == SessionEnd::ClosedByClient {
-                // The worker gave the job back on purpose, so this attempt does not count.
-                job.attempts_left = job.attempts_left.saturating_add(1);
-            }
-            let failed = self.end_attempt(cx, job, "the session of the worker has ended", None)?;
-            self.report(cx, failed)?;
-        }
-        Ok(true)
+        self.scheduler(cx).end(session, reason)
     }
 
-    /// Handles the end of a lease or a pause, or continues the work of an earlier operation.
     fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
-        let session = timer.key.strip_prefix(&*self.assign_timer_prefix());
-        if let Some(session) = session.and_then(|id| id.try_into().ok()).map(SessionId::from_bytes)
-        {
-            self.update_worker(cx, session, |cx, worker| self.assign_waiting(cx, worker))?;
-            return Ok(true);
-        }
-        let Some(id) = self.timers().fired(cx, timer)? else {
-            return Ok(false);
-        };
-        if id & RESTART != 0 {
-            self.restart_timers(cx, id & !RESTART)?;
-            return Ok(true);
-        }
-        let Some(job) = self.get(cx, id)? else {
-            return Ok(true);
-        };
-        match (job.state, job.worker) {
-            (JobState::Running, Some(session)) => self.end_lease(cx, session, job)?,
-            (JobState::Pausing, _) => self.assign_or_wait(cx, job)?,
-            _ => {}
-        }
-        Ok(true)
+        self.scheduler(cx).timer(timer)
     }
 }
 
 impl<J> fmt::Debug for Jobs<J> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Jobs").field(&self.name).finish()
+        f.debug_tuple("Jobs").field(&self.records.name.0).finish()
     }
 }

@@ -5,13 +5,15 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
+use crate::store::cursor::Bounds;
+
 use crate::codec::{Codec, Json};
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::host::{Order, SCAN_KEYS_MAX};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
-use crate::store::range::{Bounds, Range, SetRange};
+use crate::store::range::{Range, SetRange};
 use crate::store::stored::Stored;
 use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, sealed};
 
@@ -250,9 +252,9 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     ) -> Result<MigrationProgress> {
         let first = match step.cursor {
             [] => self.name.prefix(),
-            last => super::range::after(last.to_vec()),
+            last => super::cursor::after(last.to_vec()),
         };
-        let end = super::range::past(self.name.prefix());
+        let end = super::cursor::past(self.name.prefix());
         let limit = limit.clamp(1, SCAN_KEYS_MAX);
         let entries = match first < end {
             true => cx.store().scan(&first, &end, Order::Ascending, limit, STEP_BYTES)?,

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -13,7 +14,6 @@ use crate::module::Module;
 use crate::session::{SessionEnd, SessionId};
 use crate::store::atomic::Writes;
 use crate::store::budget::Budget;
-use crate::store::collection::{REMOVED_AT_ONCE, check_listed};
 use crate::store::stored::Stored;
 use crate::store::{Collection, Key, Map, Name, Set, sealed};
 

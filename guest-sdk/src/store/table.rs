@@ -3,33 +3,16 @@
 use std::borrow::Borrow;
 use std::fmt;
 use std::ops::RangeBounds;
-use std::time::Duration;
 
 use crate::codec::{Codec, Json};
 use crate::context::{Context, ReadContext};
-use crate::error::{Error, Result};
-use crate::host::{Level, Order, Parts};
-use crate::log;
-use crate::module::{Module, Timer};
-use crate::store::activation::IndexDescription;
+#[cfg(doc)]
+use crate::error::Error;
+use crate::error::Result;
+use crate::module::Module;
 use crate::store::atomic::Writes;
-use crate::store::budget::{Budget, visit};
-use crate::store::range::{Bounds, Cursor};
-use crate::store::stored::Stored;
-use crate::store::table_index::IndexEntry;
-use crate::store::{
-    Collection, EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, Store, TableIndex, sealed,
-};
-
-/// A table is large if its rows exceed this budget: 4096 rows or 1 MiB at most.
-const SMALL_TABLE: Budget = Budget::new(1 << 20);
-/// Sample from each end of a large table, and of each index: at most 128 entries.
-const SAMPLE: Budget = Budget::new(32 << 10);
-/// Prefix of the timer that compares a large table while commands run. The name of the table follows. The
-/// payload is the next stored key.
-const REPAIR_TIMER: &[u8] = b"\0repair\0";
-/// Time that commands have for themselves between two such timers.
-const REPAIR_PAUSE: Duration = Duration::from_millis(10);
+use crate::store::cursor::Bounds;
+use crate::store::{EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, TableIndex, sealed};
 
 /// A map with indexes, which always match its entries.
 ///
@@ -81,8 +64,8 @@ const REPAIR_PAUSE: Duration = Duration::from_millis(10);
 /// List the table in [`Module::COLLECTIONS`]. A deployment then fills a new or changed index, or is
 /// refused if the rows do not fit into it.
 pub struct Table<K: 'static, V: 'static, C = Json> {
-    entries: Map<K, V, C>,
-    indexes: &'static [&'static dyn TableIndex<K, V>],
+    pub(super) entries: Map<K, V, C>,
+    pub(super) indexes: &'static [&'static dyn TableIndex<K, V>],
 }
 
 impl<K, V, C> Table<K, V, C> {
@@ -308,243 +291,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     {
         self.entries.convert(cx, convert, |cx, from, budget| self.repair(cx, from, budget))
     }
-
-    /// Makes the indexes match the rows, from the stored key `from` on. Returns the key at which to
-    /// continue, if the budget ends first.
-    fn repair<M: Module>(
-        &self,
-        cx: &mut Context<'_, M>,
-        from: &[u8],
-        budget: &mut Budget,
-    ) -> Result<Option<Vec<u8>>> {
-        if self.indexes.is_empty() {
-            return Ok(None);
-        }
-        self.check_names::<M>()?;
-        let table = self.entries.name();
-        // Stale entries go first, because they would make a field look taken.
-        let first = self.names().position(|name| name.strip(from).is_some()).unwrap_or(0);
-        for index in &self.indexes[first..] {
-            let next = visit(cx, Name(index.name()), from, budget, |cx, stored, value, budget| {
-                if !value.is_empty() {
-                    return Err(name_is_taken(index.name()));
-                }
-                if self.is_stale(cx.store(), *index, stored, budget) {
-                    cx.store_mut().delete(stored)?;
-                }
-                Ok(())
-            })?;
-            if next.is_some() {
-                return Ok(next);
-            }
-        }
-        visit(cx, table, from, budget, |cx, stored, value, budget| {
-            for entry in self.index_entries(stored, value) {
-                budget.spend(entry.stored.len());
-                entry.fill(cx, || Stored::of_keys::<K>(table.0, "").row_text(stored))?;
-            }
-            Ok(())
-        })
-    }
-
-    /// Returns true if the table has indexes, and comparing them would keep commands waiting for long.
-    fn is_large(&self, store: Store<'_>) -> Result<bool> {
-        if self.indexes.is_empty() {
-            return Ok(false);
-        }
-        let mut rows = Cursor::new(store, Bounds::all(self.entries.name()), Parts::KeysAndValues);
-        let mut budget = SMALL_TABLE;
-        while !budget.is_spent()
-            && let Some((key, value)) = rows.next()?
-        {
-            budget.spend(key.len() + value.len());
-        }
-        Ok(budget.is_spent())
-    }
-
-    /// Returns true if the first and last entries of the table and of its indexes match.
-    fn samples_match(&self, store: Store<'_>) -> Result<bool> {
-        for name in self.names() {
-            for order in [Order::Ascending, Order::Descending] {
-                let mut entries = Cursor::new(store, Bounds::all(name), Parts::KeysAndValues);
-                entries.order = order;
-                let mut budget = SAMPLE;
-                while !budget.is_spent()
-                    && let Some((key, value)) = entries.next()?
-                {
-                    budget.spend(key.len() + value.len());
-                    if self.wrong_index(store, &key, &value, &mut budget).is_some() {
-                        return Ok(false);
-                    }
-                }
-            }
-        }
-        Ok(true)
-    }
-
-    /// Returns the names of the indexes, and then that of the table.
-    fn names(&self) -> impl Iterator<Item = Name> {
-        self.indexes.iter().map(|index| Name(index.name())).chain([self.entries.name()])
-    }
-
-    /// Returns the index that lacks an entry for this stored row, or in which this entry is stale.
-    fn wrong_index(
-        &self,
-        store: Store<'_>,
-        key: &[u8],
-        value: &[u8],
-        budget: &mut Budget,
-    ) -> Option<&'static str> {
-        match self.indexes.iter().find(|index| Name(index.name()).strip(key).is_some()) {
-            Some(index) => self.is_stale(store, *index, key, budget).then(|| index.name()),
-            None if self.indexes.is_empty() => None,
-            None => {
-                let mut entries = self.index_entries(key, value).into_iter();
-                entries.find(|entry| !entry.is_stored(store)).map(|entry| entry.index)
-            }
-        }
-    }
-
-    fn repair_later<M: Module>(&self, cx: &mut Context<'_, M>, from: &[u8]) {
-        let due = cx.time().after(REPAIR_PAUSE);
-        cx.set_timer([REPAIR_TIMER, self.entries.name().0.as_bytes()].concat(), due, from);
-    }
-
-    /// Fails if an index shares its name, because a repair would then delete the data of the other
-    /// collection.
-    fn check_names<M: Module>(&self) -> Result<()> {
-        let table = self.entries.name().0;
-        for (position, index) in self.indexes.iter().enumerate() {
-            let name = index.name();
-            let mut others = M::COLLECTIONS.iter().filter(|other| other.name() != table);
-            if name == table
-                || self.indexes[..position].iter().any(|other| other.name() == name)
-                || others.any(|other| other.name() == name || other.has_index(name))
-            {
-                return Err(name_is_taken(name));
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the entries that the indexes must have for a stored row.
-    ///
-    /// A row that cannot be decoded has none, and the check of the data reports it. An error here would
-    /// prevent a rollback in an emergency.
-    fn index_entries(&self, stored: &[u8], value: &[u8]) -> Vec<IndexEntry> {
-        let name = self.entries.name();
-        let (Ok(_), Ok(value)) = (name.decode_key::<K>(stored), C::decode(value)) else {
-            return Vec::new();
-        };
-        let key = &stored[name.0.len() + 1..];
-        self.indexes.iter().filter_map(|index| index.entry(key, &value)).collect()
-    }
-
-    /// Returns true if no row has this entry of an index. A row that cannot be decoded keeps its entries.
-    fn is_stale(
-        &self,
-        store: Store<'_>,
-        index: &dyn TableIndex<K, V>,
-        stored: &[u8],
-        budget: &mut Budget,
-    ) -> bool {
-        let Some(key) = index.row_key(stored) else { return true };
-        let Ok(Some(row)) = store.get(&[&self.entries.name().prefix(), key].concat()) else {
-            return true;
-        };
-        budget.spend(row.len());
-        let Ok(row) = C::decode(&row) else { return false };
-        index.entry(key, &row).is_none_or(|entry| entry.stored != stored)
-    }
-}
-
-fn name_is_taken(index: &str) -> Error {
-    let message = format!("the index {index} has the name of another collection: rename the index");
-    Error::reserved(Error::MALFORMED_STATE, message)
 }
 
 impl<K, V, C> sealed::Sealed for Table<K, V, C> {}
-
-impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
-    fn name(&self) -> &'static str {
-        self.entries.name().0
-    }
-
-    fn stored(&self) -> Vec<Stored> {
-        let indexes = self.indexes.iter().map(|index| Stored::of_keys::<()>(index.name(), "index"));
-        [Stored::new::<K, V, C>(self.entries.name().0, "map")].into_iter().chain(indexes).collect()
-    }
-
-    fn indexes(&self) -> Vec<IndexDescription> {
-        let table = self.entries.name().0;
-        self.indexes.iter().map(|it| (table.into(), it.name().into(), it.is_unique())).collect()
-    }
-
-    fn has_index(&self, name: &str) -> bool {
-        self.indexes.iter().any(|index| index.name() == name)
-    }
-
-    fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        let mut indexes = self.indexes.iter();
-        let checked = self.entries.check_entry(key, value);
-        checked.or_else(|| indexes.find_map(|index| index.check_entry(key, value)))
-    }
-
-    fn check_indexes(
-        &self,
-        store: Store<'_>,
-        key: &[u8],
-        value: &[u8],
-        budget: &mut Budget,
-    ) -> Result<()> {
-        let Some(index) = self.wrong_index(store, key, value, budget) else { return Ok(()) };
-        let message = format!(
-            "the index {index} does not match its table: give the index a new name, or call migrate \
-             on the table in a new state version"
-        );
-        Err(Error::reserved(Error::MALFORMED_STATE, message))
-    }
-
-    /// Only a changed function can make an index wrong that the previous version has kept, and only a
-    /// comparison of all rows can tell. Commands must not wait for that at each deployment. So for a large
-    /// table with matching samples, a timer compares the rows afterwards.
-    fn prepare(
-        &self,
-        cx: &mut Context<'_, M>,
-        was_kept: bool,
-        from: &[u8],
-        budget: &mut Budget,
-    ) -> Result<Option<Vec<u8>>> {
-        if was_kept && from.is_empty() && self.is_large(cx.store())? {
-            self.check_names::<M>()?;
-            if self.samples_match(cx.store())? {
-                return Ok(None);
-            }
-        }
-        self.repair(cx, from, budget)
-    }
-
-    fn activate(&self, cx: &mut Context<'_, M>, was_kept: bool) -> Result<()> {
-        if was_kept && self.is_large(cx.store())? {
-            self.repair_later(cx, &[]);
-        }
-        Ok(())
-    }
-
-    fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
-        if timer.key.strip_prefix(REPAIR_TIMER) != Some(self.entries.name().0.as_bytes()) {
-            return Ok(false);
-        }
-        let mut budget = Budget::STEP;
-        let next = self.repair(cx, timer.payload, &mut budget);
-        if let Some(next) =
-            next.inspect_err(|error| log!(cx, Level::Error, "{}", error.message()))?
-        {
-            self.repair_later(cx, &next);
-        }
-        Ok(true)
-    }
-}
 
 impl<K, V, C> fmt::Debug for Table<K, V, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

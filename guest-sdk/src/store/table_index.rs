@@ -4,13 +4,14 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
+use crate::store::cursor::{Bounds, Cursor, past};
+
 use crate::codec::{Codec, Malformed};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::{Order, Parts};
 use crate::module::Module;
 use crate::store::page::Filter;
-use crate::store::range::{Bounds, Cursor, past};
 use crate::store::{Key, Name, Page, Set, SetRange, Store, sealed};
 
 /// Finds the entries of a [`Table`](crate::Table) by a field of their values.

@@ -328,7 +328,7 @@ impl World {
         assert_eq!(totals.running, count(JobState::Running));
         assert_eq!(totals.failed, count(JobState::Failed));
         assert_eq!(totals.finished, model.count(State::Done));
-        // Nothing else is stored. The numbers are those of `guest-sdk/src/store/jobs.rs`.
+        // Nothing else is stored. The numbers are those of `guest-sdk/src/store/job_records.rs`.
         let state = self.sim.state();
         let stored = |kind: u8| {
             let prefix = [b"jobs\0".as_slice(), &[kind]].concat();

@@ -1,0 +1,62 @@
+// Unique numbers.
+
+import type { Context, ReadContext } from "../context.ts";
+import { Refusal } from "../errors.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { BAD } from "../types/mismatch.ts";
+import { integer } from "../types/numbers.ts";
+import type { KeyType } from "../types/type.ts";
+import { prefixOf, type Values, valuesOf } from "./collection.ts";
+import { Item } from "./item.ts";
+import { put } from "./store.ts";
+
+/** The numbers 1, 2, 3 and so on. The numbers of an operation that fails are used again. */
+export class Sequence<N extends number | bigint> {
+  private readonly type: KeyType<N>;
+  private readonly item: Item<N>;
+  private readonly key: Bytes;
+  private readonly values: Values<N>;
+  private readonly zero: N;
+
+  constructor(name: string, type: KeyType<N>) {
+    const zero = type.read(0);
+    if (zero === BAD) throw new TypeError(`the type of the sequence ${name} must allow 0`);
+    this.type = type;
+    this.item = new Item(name, type, "sequence");
+    this.key = prefixOf(name);
+    this.values = valuesOf(name, type);
+    this.zero = zero;
+  }
+
+  next(_cx: Context): N {
+    let next = this.values.load(this.key) ?? this.zero;
+    next++;
+    const json = host.toJsonAs(this.type.shape, next, "");
+    if (json === undefined)
+      throw new Refusal(Refusal.SEQUENCE_EXHAUSTED, "every number of the sequence was given");
+    put(this.key, json);
+    return next;
+  }
+
+  /** Returns the last number that was used, or 0. */
+  last(cx: ReadContext): N {
+    return this.item.get(cx) ?? this.zero;
+  }
+
+  /** For `init` or a migration, if the numbers up to `last` are in use already. */
+  continueAfter(cx: Context, last: N): void {
+    this.item.set(cx, last);
+  }
+
+  /** In a migration: continues the sequence that another version called `oldName`. */
+  renameFrom(cx: Context, oldName: string): void {
+    this.item.renameFrom(cx, oldName);
+  }
+}
+
+/** Declares a source of ids. They have the type `t.uint()`, unless you give another, such as `t.u64()`. */
+export function sequence(name: string): Sequence<number>;
+export function sequence<N extends number | bigint>(name: string, type: KeyType<N>): Sequence<N>;
+export function sequence(name: string, type: KeyType<number | bigint> = integer(64, false)) {
+  return new Sequence(name, type);
+}

@@ -1,0 +1,67 @@
+//! Decodes all stored data before a deployment (docs/module-abi.md, "Check of the data").
+
+use crate::error::{Error, Result};
+use crate::host::Order;
+use crate::module::Module;
+use crate::store::Store;
+use crate::store::budget::Budget;
+use crate::store::cursor::after;
+use crate::store::stored::Stored;
+
+/// Limits of one call of [`check_data`].
+const CHECKED_ENTRIES: u32 = 1000;
+const CHECKED_BYTES: usize = 1 << 20;
+/// Maximum length of the name of an unknown collection, in bytes. The rest is cut off.
+const NAME_BYTES_MAX: usize = 64;
+
+/// Decodes the stored entries from the key `start` on, until it reaches a limit. Returns the response of
+/// `quorate_check_data` (docs/module-abi.md).
+pub(crate) fn check_data<M: Module>(
+    store: Store<'_>,
+    start: &[u8],
+    is_prepared: bool,
+) -> Result<Vec<u8>> {
+    let entries = store.scan(start, &[], Order::Ascending, CHECKED_ENTRIES, CHECKED_BYTES)?;
+    let (mut decoded, mut unknown) = (0_u32, Vec::new());
+    let (mut last, mut budget) = (None, Budget::new(CHECKED_BYTES));
+    for (key, value) in &entries {
+        if budget.is_spent() {
+            break;
+        }
+        last = Some(key);
+        let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
+        let mut collections = M::COLLECTIONS.iter();
+        match collections.find_map(|owner| Some((owner, owner.check_entry(key, value)?))) {
+            // The preparation replaces entries of an index that do not fit.
+            Some((owner, _)) if !is_prepared && owner.has_index(&String::from_utf8_lossy(name)) => {
+            }
+            Some((owner, checked)) => {
+                checked.map_err(|error| with_key(&error, key, &owner.stored()))?;
+                if is_prepared {
+                    owner.check_indexes(store, key, value, &mut budget)?;
+                }
+                decoded += 1;
+            }
+            None => {
+                let name = &name[..name.len().min(NAME_BYTES_MAX)];
+                if unknown.last() != Some(&name) {
+                    unknown.push(name);
+                }
+            }
+        }
+    }
+    let next = last.map_or_else(Vec::new, |last| after(last.clone()));
+    let length = next.len() as u32;
+    Ok([&decoded.to_le_bytes(), &length.to_le_bytes(), &*next, &unknown.join(&0)].concat())
+}
+
+/// Adds the key to an error: decoded if possible, and without the name of the collection.
+fn with_key(error: &Error, key: &[u8], types: &[Stored]) -> Error {
+    let encoded = key.splitn(2, |byte| *byte == 0).nth(1).unwrap_or_default();
+    let message = match (encoded, types.first().and_then(|types| types.row_text(key))) {
+        ([], _) => error.message().to_owned(),
+        (_, Some(text)) => format!("{}, at the key {text}", error.message()),
+        _ => format!("{}, at the key \"{}\"", error.message(), encoded.escape_ascii()),
+    };
+    Error::reserved(error.code(), message)
+}

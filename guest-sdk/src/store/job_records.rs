@@ -1,0 +1,305 @@
+//! The stored form of jobs and their workers. All keys have the prefix of the collection. The totals have only
+//! the prefix, and the other keys go on with one byte for their kind.
+
+use std::marker::PhantomData;
+use std::ops::{Bound, RangeBounds};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{Codec, Json, Malformed, Raw, to_json};
+use crate::context::{Context, ReadContext};
+use crate::error::{Error, Result};
+use crate::module::Module;
+use crate::session::{SessionId, Timestamp};
+use crate::store::budget::Budget;
+use crate::store::{Item, Job, JobState, JobTotals, Map, Name};
+
+/// Maximum size of a new job in JSON.
+const JOB_BYTES_MAX: usize = 128 << 10;
+/// Number of lost jobs for each slot, after which a worker without a report gets no more. A short
+/// interruption loses only one for each slot.
+const LOST_PER_SLOT_MAX: u32 = 3;
+
+// First fields of the keys.
+/// The key of a job, with its id.
+pub(super) const JOB: u8 = 0;
+/// A waiting job, with its capability and id.
+const WAITING: u8 = 1;
+/// A failed job, with its id.
+pub(super) const FAILED: u8 = 2;
+/// A worker, with its session.
+const WORKER: u8 = 3;
+/// A worker that can take another job, with one of its capabilities.
+const FREE: u8 = 4;
+
+/// Key of a free worker, ordered by the number of its jobs and [`Worker::since`]. The first one gets the
+/// next job.
+type FreeKey = ((u8, String), (u32, Timestamp), SessionId);
+
+/// A session with capabilities.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Worker {
+    pub(super) session: SessionId,
+    pub(super) capabilities: Vec<String>,
+    pub(super) slots: usize,
+    /// Ids of the jobs that the worker has.
+    pub(super) jobs: Vec<u64>,
+    /// Time at which the worker last got or left a job.
+    pub(super) since: Timestamp,
+    /// Number of jobs that the worker has lost since its last report.
+    pub(super) lost: u32,
+}
+
+impl JobTotals {
+    fn of(&mut self, state: JobState) -> &mut u64 {
+        match state {
+            JobState::Waiting => &mut self.waiting,
+            JobState::Pausing => &mut self.pausing,
+            JobState::Running => &mut self.running,
+            JobState::Failed => &mut self.failed,
+        }
+    }
+}
+
+/// Codec of the totals, which change with every job: a `u64` for each number.
+struct Numbers;
+
+impl Codec<JobTotals> for Numbers {
+    fn encode(totals: &JobTotals) -> Result<Vec<u8>> {
+        let JobTotals { submitted, waiting, pausing, running, failed, finished } = *totals;
+        let numbers = [submitted, waiting, pausing, running, failed, finished];
+        Ok(numbers.map(u64::to_be_bytes).concat())
+    }
+
+    fn decode(bytes: &[u8]) -> Result<JobTotals, Malformed> {
+        let numbers = bytes.as_chunks().0.iter().map(|number| u64::from_be_bytes(*number));
+        match numbers.collect::<Vec<_>>()[..] {
+            [submitted, waiting, pausing, running, failed, finished] => {
+                Ok(JobTotals { submitted, waiting, pausing, running, failed, finished })
+            }
+            _ => Err(Malformed::new("expected six numbers")),
+        }
+    }
+}
+
+impl Worker {
+    pub(super) fn is_free(&self) -> bool {
+        self.jobs.len() < self.slots && self.lost < self.lost_max()
+    }
+
+    pub(super) fn lost_max(&self) -> u32 {
+        LOST_PER_SLOT_MAX * self.slots as u32
+    }
+
+    pub(super) fn leave(&mut self, job: u64, now: Timestamp) {
+        self.jobs.retain(|other| *other != job);
+        self.since = now;
+    }
+
+    /// Returns the keys of a free worker. Empty if the worker is not free.
+    fn free_keys(&self) -> impl Iterator<Item = FreeKey> {
+        let order = (self.jobs.len() as u32, self.since);
+        let capabilities = self.capabilities.iter().filter(|_| self.is_free());
+        capabilities.map(move |capability| ((FREE, capability.clone()), order, self.session))
+    }
+}
+
+pub(super) struct JobRecords<J> {
+    pub(super) name: Name,
+    types: PhantomData<J>,
+}
+
+impl<J> JobRecords<J> {
+    pub(super) const fn new(name: &'static str) -> Self {
+        Self { name: Name::new(name), types: PhantomData }
+    }
+
+    pub(super) fn totals(&self, cx: &ReadContext<'_>) -> Result<JobTotals> {
+        Ok(self.stored_totals().get(cx)?.unwrap_or_default())
+    }
+
+    pub(super) fn workers_prefix(&self) -> Vec<u8> {
+        self.name.key(&WORKER)
+    }
+
+    fn stored_totals(&self) -> Item<JobTotals, Numbers> {
+        Item::new(self.name.0)
+    }
+
+    pub(super) fn jobs(&self) -> Map<(u8, u64), Job<J>> {
+        Map::new(self.name.0)
+    }
+
+    fn waiting(&self) -> Map<((u8, String), u64), (), Raw> {
+        Map::new(self.name.0)
+    }
+
+    pub(super) fn failed_ids(&self) -> Map<(u8, u64), (), Raw> {
+        Map::new(self.name.0)
+    }
+
+    fn workers(&self) -> Map<(u8, SessionId), Worker> {
+        Map::new(self.name.0)
+    }
+
+    fn free(&self) -> Map<FreeKey, (), Raw> {
+        Map::new(self.name.0)
+    }
+}
+
+impl<J: Serialize + DeserializeOwned> JobRecords<J> {
+    pub(super) fn job(&self, cx: &ReadContext<'_>, id: u64) -> Result<Option<Job<J>>> {
+        self.jobs().get(cx, &(JOB, id))
+    }
+
+    /// Returns a job that is to be moved, and counts its size.
+    pub(super) fn load(
+        &self,
+        cx: &ReadContext<'_>,
+        id: u64,
+        budget: &mut Budget,
+    ) -> Result<Option<Job<J>>> {
+        let stored = cx.store().get(&self.name.key(&(JOB, id)))?;
+        budget.spend(stored.as_ref().map_or(0, Vec::len));
+        stored.map(|stored| self.name.decode_value::<Job<J>, Json>(&stored)).transpose()
+    }
+
+    /// Stores a job in a new state. The caller takes it from the waiting ones.
+    pub(super) fn save<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        job: &mut Job<J>,
+        state: JobState,
+    ) -> Result<()> {
+        let mut totals = self.totals(cx)?;
+        let is_new = job.id > totals.submitted;
+        if is_new {
+            totals.submitted = job.id;
+        } else {
+            *totals.of(job.state) -= 1;
+        }
+        *totals.of(state) += 1;
+        self.stored_totals().set(cx, &totals)?;
+        job.state = state;
+        let value =
+            if is_new { self.name.encode_value::<_, Json>(&*job)?.0 } else { to_json(job)? };
+        if is_new && value.len() > JOB_BYTES_MAX {
+            let text =
+                format!("a job of {} bytes, at most {JOB_BYTES_MAX} are stored", value.len());
+            return Err(Error::reserved(Error::VALUE_TOO_LARGE, text));
+        }
+        cx.store_mut().put(&self.name.key(&(JOB, job.id)), &value)?;
+        self.list_key(job).map_or(Ok(()), |key| cx.store_mut().put(&key, &[]))
+    }
+
+    pub(super) fn delete<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        job: &Job<J>,
+        is_finished: bool,
+    ) -> Result<()> {
+        let mut totals = self.totals(cx)?;
+        *totals.of(job.state) -= 1;
+        totals.finished += u64::from(is_finished);
+        self.stored_totals().set(cx, &totals)?;
+        self.jobs().remove(cx, &(JOB, job.id))?;
+        self.list_key(job).map_or(Ok(()), |key| cx.store_mut().delete(&key))
+    }
+
+    /// Deletes the oldest failed job, if there are more than `max`.
+    pub(super) fn limit_failed<M: Module>(&self, cx: &mut Context<'_, M>, max: u64) -> Result<()> {
+        let mut totals = self.totals(cx)?;
+        if totals.failed <= max {
+            return Ok(());
+        }
+        let oldest = self.failed_ids().keys(cx, ids_after(FAILED, 0)).next().transpose()?;
+        let Some((_, id)) = oldest else { return Ok(()) };
+        totals.failed -= 1;
+        self.stored_totals().set(cx, &totals)?;
+        self.failed_ids().remove(cx, &(FAILED, id))?;
+        self.jobs().remove(cx, &(JOB, id))
+    }
+
+    /// Returns the stored key and the id of the oldest job that waits for one of these capabilities.
+    pub(super) fn oldest_waiting(
+        &self,
+        cx: &ReadContext<'_>,
+        capabilities: &[String],
+    ) -> Result<Option<(Vec<u8>, u64)>> {
+        let mut oldest = None;
+        for capability in capabilities {
+            let waiting = self.waiting().prefix(cx, &(WAITING, capability.clone())).next();
+            if let Some((key, ())) = waiting.transpose()? {
+                oldest = oldest.filter(|(_, id)| *id < key.1).or(Some(key));
+            }
+        }
+        Ok(oldest.map(|key| (self.name.key(&key), key.1)))
+    }
+
+    /// Returns the free worker with the fewest jobs, other than the one that has the job.
+    pub(super) fn free_worker(
+        &self,
+        cx: &ReadContext<'_>,
+        job: &Job<J>,
+    ) -> Result<Option<SessionId>> {
+        let free = self.free().prefix(cx, &(FREE, job.capability.clone()));
+        let mut sessions = free.map(|entry| entry.map(|((_, _, session), ())| session));
+        sessions.find(|next| !matches!(next, Ok(next) if job.worker == Some(*next))).transpose()
+    }
+
+    pub(super) fn worker(
+        &self,
+        cx: &ReadContext<'_>,
+        session: SessionId,
+    ) -> Result<Option<Worker>> {
+        self.workers().get(cx, &(WORKER, session))
+    }
+
+    pub(super) fn has_worker(&self, cx: &ReadContext<'_>, session: SessionId) -> Result<bool> {
+        self.workers().contains(cx, &(WORKER, session))
+    }
+
+    pub(super) fn replace_worker<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        old: Option<&Worker>,
+        new: Option<&Worker>,
+    ) -> Result<()> {
+        for key in old.into_iter().flat_map(Worker::free_keys) {
+            self.free().remove(cx, &key)?;
+        }
+        for key in new.into_iter().flat_map(Worker::free_keys) {
+            self.free().insert(cx, &key, &())?;
+        }
+        match (old, new) {
+            (_, Some(new)) => self.workers().insert(cx, &(WORKER, new.session), new),
+            (Some(old), None) => self.workers().remove(cx, &(WORKER, old.session)),
+            (None, None) => Ok(()),
+        }
+    }
+
+    pub(super) fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
+        match self.name.strip(key)?.first() {
+            None => self.name.check_entry::<(), JobTotals, Numbers>(key, value),
+            Some(&JOB) => self.jobs().check_entry(key, value),
+            Some(&WAITING) => self.waiting().check_entry(key, value),
+            Some(&FAILED) => self.failed_ids().check_entry(key, value),
+            Some(&WORKER) => self.workers().check_entry(key, value),
+            Some(_) => self.free().check_entry(key, value),
+        }
+    }
+
+    /// Returns the stored key of a job in the list of the waiting or of the failed ones.
+    fn list_key(&self, job: &Job<J>) -> Option<Vec<u8>> {
+        match job.state {
+            JobState::Waiting => Some(self.name.key(&((WAITING, job.capability.clone()), job.id))),
+            JobState::Failed => Some(self.name.key(&(FAILED, job.id))),
+            JobState::Pausing | JobState::Running => None,
+        }
+    }
+}
+
+pub(super) fn ids_after(kind: u8, id: u64) -> impl RangeBounds<(u8, u64)> {
+    (Bound::Excluded((kind, id)), Bound::Included((kind, u64::MAX)))
+}

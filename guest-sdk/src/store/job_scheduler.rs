@@ -1,0 +1,300 @@
+//! Gives jobs to workers, and takes them back (docs/work-queue.md, "Assignment").
+
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use crate::codec::from_json;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::host::Level;
+use crate::log;
+use crate::module::{Module, Timer};
+use crate::session::{Capabilities, SessionEnd, SessionId};
+use crate::store::budget::Budget;
+use crate::store::cursor::Bounds;
+use crate::store::job_records::{JOB, JobRecords, Worker, ids_after};
+use crate::store::{FailedJob, Job, JobState, Timers};
+
+/// An operation moves jobs to or from a worker until they reach this size. A timer moves the rest.
+const MOVED_AT_ONCE: Budget = Budget::new(64 << 10);
+/// Prefix of the timer that gives a worker more jobs. The collection and the session follow.
+const ASSIGN_TIMER: &[u8] = b"\0assign\0";
+/// Flag in the id of a timer: it restarts the leases and pauses of the jobs after that id. No job has such
+/// an id, so older releases ignore the timer.
+const RESTART: u64 = 1 << 63;
+/// Limits of one such timer.
+const RESTARTED_JOBS: u32 = 500;
+const RESTARTED_BYTES: usize = 256 << 10;
+/// Maximum length of an error text, in bytes. The rest is cut off.
+const ERROR_BYTES_MAX: usize = 1024;
+/// Maximum length of a capability with its value, in bytes.
+pub(super) const CAPABILITY_BYTES_MAX: usize = 256;
+/// Maximum number of failed jobs that are kept. The oldest ones are deleted first.
+const FAILED_MAX: u64 = 10_000;
+/// Maximum pause before a failed job is tried again, in seconds.
+const PAUSE_SECONDS_MAX: u64 = 60;
+/// Name of the capability with the number of jobs that a worker takes at a time.
+const SLOTS_CAPABILITY: &str = "work-slots";
+/// Maximum number of jobs that a worker takes at a time.
+const SLOTS_MAX: usize = 32;
+
+/// Works on one collection, during one operation.
+pub(super) struct JobScheduler<'s, 'a, J, M: Module> {
+    pub(super) records: &'s JobRecords<J>,
+    pub(super) cx: &'s mut Context<'a, M>,
+}
+
+impl<J, M: Module> JobScheduler<'_, '_, J, M> {
+    /// Starts the lease of a running job, or the pause after a failed attempt.
+    pub(super) fn start_timer<P>(&mut self, job: &Job<P>) {
+        let seconds = match job.state {
+            JobState::Running => job.lease_seconds.into(),
+            JobState::Pausing => PAUSE_SECONDS_MAX.min(1 << job.attempt.saturating_sub(1).min(16)),
+            JobState::Waiting | JobState::Failed => return,
+        };
+        self.set_timer(job.id, Duration::from_secs(seconds));
+    }
+
+    fn set_timer(&mut self, id: u64, delay: Duration) {
+        let due = self.cx.time().after(delay);
+        self.timers().set(self.cx, &id, due);
+    }
+
+    /// Timers for leases and pauses.
+    fn timers(&self) -> Timers<u64> {
+        Timers::new(self.records.name.0)
+    }
+
+    fn assign_timer_prefix(&self) -> Vec<u8> {
+        [ASSIGN_TIMER, &self.records.name.prefix()].concat()
+    }
+
+    /// A version of the module without this collection may have got the timers, and the jobs would then never
+    /// continue.
+    pub(super) fn activate(&mut self) -> Result<()> {
+        let totals = self.records.totals(self.cx)?;
+        if totals.running + totals.pausing > 0 {
+            self.set_timer(RESTART, Duration::ZERO);
+        }
+        Ok(())
+    }
+
+    /// Sets the timers of the next jobs after the id `after` again.
+    fn restart_timers(&mut self, after: u64) -> Result<()> {
+        let name = self.records.name;
+        let bounds = Bounds::of(name, &ids_after(JOB, after));
+        let mut last = None;
+        for (_, value) in bounds.first(self.cx.store(), RESTARTED_JOBS, RESTARTED_BYTES)? {
+            let job: Job<IgnoredAny> =
+                from_json(&value).map_err(|error| Error::malformed_state(name.0, &error))?;
+            self.start_timer(&job);
+            last = Some(job.id);
+        }
+        if let Some(last) = last {
+            self.set_timer(RESTART | last, Duration::ZERO);
+        }
+        Ok(())
+    }
+}
+
+impl<J: Serialize + DeserializeOwned, M: Module<Request: From<Job<J>>>> JobScheduler<'_, '_, J, M> {
+    /// Gives a job to the free worker with the fewest jobs. If there is none, the job waits.
+    pub(super) fn assign_or_wait(&mut self, mut job: Job<J>) -> Result<()> {
+        // The worker that has just lost the job does not get it again at once.
+        let next = self.records.free_worker(self.cx, &job)?;
+        job.worker = None;
+        match next {
+            Some(session) => self.update_worker(session, |this, worker| this.assign(worker, job)),
+            None => self.records.save(self.cx, &mut job, JobState::Waiting),
+        }
+    }
+
+    /// Ends an attempt that the worker `session` has reported as failed.
+    pub(super) fn fail(&mut self, session: SessionId, job: Job<J>, error: &str) -> Result<()> {
+        let id = job.id;
+        let failed = self.end_attempt(job, error, true)?;
+        self.release(session, id)?;
+        self.report(failed)
+    }
+
+    pub(super) fn delete(&mut self, job: &Job<J>, is_finished: bool) -> Result<()> {
+        self.records.delete(self.cx, job, is_finished)?;
+        if matches!(job.state, JobState::Pausing | JobState::Running) {
+            self.timers().cancel(self.cx, &job.id);
+        }
+        job.worker.map_or(Ok(()), |session| self.release(session, job.id))
+    }
+
+    /// Adds a session as a worker. Returns false if it is one already, or has no capability.
+    pub(super) fn begin(
+        &mut self,
+        session: SessionId,
+        capabilities: &Capabilities,
+    ) -> Result<bool> {
+        let slots = capabilities.get(SLOTS_CAPABILITY).and_then(|slots| slots.parse().ok());
+        let capabilities: Vec<String> = capabilities
+            .iter()
+            .filter(|(name, _)| *name != SLOTS_CAPABILITY)
+            .map(|(name, value)| format!("{name}={value}"))
+            .filter(|capability| capability.len() <= CAPABILITY_BYTES_MAX)
+            .collect();
+        if capabilities.is_empty() || self.records.has_worker(self.cx, session)? {
+            return Ok(false);
+        }
+        let (slots, since) = (slots.unwrap_or(1).min(SLOTS_MAX), self.cx.time());
+        let mut worker = Worker { session, capabilities, slots, jobs: Vec::new(), since, lost: 0 };
+        self.assign_waiting(&mut worker)?;
+        self.records.replace_worker(self.cx, None, Some(&worker))?;
+        Ok(true)
+    }
+
+    /// Takes the jobs away from a session that has ended. Returns false if it has more.
+    pub(super) fn end(&mut self, session: SessionId, reason: SessionEnd) -> Result<bool> {
+        let Some(mut worker) = self.records.worker(self.cx, session)? else { return Ok(true) };
+        self.records.replace_worker(self.cx, Some(&worker), None)?;
+        // The oldest job gets the next free worker.
+        worker.jobs.sort_unstable();
+        let mut budget = MOVED_AT_ONCE;
+        while !worker.jobs.is_empty() {
+            if budget.is_spent() {
+                // Without slots, the worker only keeps the list of the other jobs.
+                worker.slots = 0;
+                self.records.replace_worker(self.cx, None, Some(&worker))?;
+                return Ok(false);
+            }
+            let job = self.records.load(self.cx, worker.jobs.remove(0), &mut budget)?;
+            let Some(mut job) = job.filter(|job| job.worker == Some(session)) else { continue };
+            if reason == SessionEnd::ClosedByClient {
+                // The worker gave the job back on purpose, so this attempt does not count.
+                job.attempts_left = job.attempts_left.saturating_add(1);
+            }
+            let failed = self.end_attempt(job, "the session of the worker has ended", false)?;
+            self.report(failed)?;
+        }
+        Ok(true)
+    }
+
+    /// Handles the end of a lease or a pause, or continues the work of an earlier operation. Returns false if the
+    /// timer belongs to another collection.
+    pub(super) fn timer(&mut self, timer: &Timer<'_>) -> Result<bool> {
+        let session = timer.key.strip_prefix(&*self.assign_timer_prefix());
+        if let Some(id) = session.and_then(|id| id.try_into().ok()) {
+            self.update_worker(SessionId::from_bytes(id), Self::assign_waiting)?;
+            return Ok(true);
+        }
+        let Some(id) = self.timers().fired(self.cx, timer)? else { return Ok(false) };
+        if id & RESTART != 0 {
+            self.restart_timers(id & !RESTART)?;
+        } else if let Some(job) = self.records.job(self.cx, id)? {
+            match (job.state, job.worker) {
+                (JobState::Running, Some(session)) => self.end_lease(session, job)?,
+                (JobState::Pausing, _) => self.assign_or_wait(job)?,
+                _ => {}
+            }
+        }
+        Ok(true)
+    }
+
+    /// Gives a job to a worker, and sends the request.
+    fn assign(&mut self, worker: &mut Worker, mut job: Job<J>) -> Result<()> {
+        worker.jobs.push(job.id);
+        worker.since = self.cx.time();
+        job.worker = Some(worker.session);
+        job.attempt += 1;
+        self.records.save(self.cx, &mut job, JobState::Running)?;
+        self.start_timer(&job);
+        self.cx.send(worker.session, &job.into())
+    }
+
+    /// Gives waiting jobs to a worker, oldest first, until it has no free slot.
+    fn assign_waiting(&mut self, worker: &mut Worker) -> Result<()> {
+        let mut budget = MOVED_AT_ONCE;
+        while worker.is_free()
+            && let Some((key, id)) = self.records.oldest_waiting(self.cx, &worker.capabilities)?
+        {
+            if budget.is_spent() {
+                let (prefix, now) = (self.assign_timer_prefix(), self.cx.time());
+                self.cx.set_timer([&*prefix, &worker.session.to_bytes()].concat(), now, b"");
+                break;
+            }
+            self.cx.store_mut().delete(&key)?;
+            if let Some(job) = self.records.load(self.cx, id, &mut budget)? {
+                self.assign(worker, job)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a job away from a worker that has reported, and gives the worker others.
+    fn release(&mut self, session: SessionId, id: u64) -> Result<()> {
+        self.update_worker(session, |this, worker| {
+            worker.leave(id, this.cx.time());
+            worker.lost = 0;
+            this.assign_waiting(worker)
+        })
+    }
+
+    /// Takes a job away from a worker that has not reported in time.
+    fn end_lease(&mut self, session: SessionId, job: Job<J>) -> Result<()> {
+        self.update_worker(session, |Self { records, cx }, worker| {
+            worker.leave(job.id, cx.time());
+            worker.lost += 1;
+            if worker.lost == worker.lost_max() {
+                let name = records.name.0;
+                log!(
+                    cx,
+                    Level::Warn,
+                    "{name}: session {session} reports nothing, and gets no more jobs"
+                );
+            }
+            Ok(())
+        })?;
+        let failed = self.end_attempt(job, "the worker did not report in time", false)?;
+        self.update_worker(session, Self::assign_waiting)?;
+        self.report(failed)
+    }
+
+    /// Handles an attempt that came to nothing. Without a pause, the job is tried again at once.
+    /// [`Self::report`] must get the result.
+    fn end_attempt(
+        &mut self,
+        mut job: Job<J>,
+        error: &str,
+        pauses: bool,
+    ) -> Result<Option<FailedJob>> {
+        self.timers().cancel(self.cx, &job.id);
+        job.error = Some(error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned());
+        job.attempts_left = job.attempts_left.saturating_sub(1);
+        let has_failed = job.attempts_left == 0;
+        if !has_failed && !pauses {
+            return self.assign_or_wait(job).map(|()| None);
+        }
+        job.worker = None;
+        let state = if has_failed { JobState::Failed } else { JobState::Pausing };
+        self.records.save(self.cx, &mut job, state)?;
+        self.start_timer(&job);
+        Ok(has_failed.then_some(FailedJob { collection: self.records.name.0, id: job.id }))
+    }
+
+    /// Calls the module for a failed job. The module may use this collection, so all workers must be
+    /// stored before.
+    fn report(&mut self, failed: Option<FailedJob>) -> Result<()> {
+        let Some(failed) = failed else { return Ok(()) };
+        M::job_failed(self.cx, failed)?;
+        self.records.limit_failed(self.cx, FAILED_MAX)
+    }
+
+    /// Changes a worker, unless its session has ended.
+    fn update_worker(
+        &mut self,
+        session: SessionId,
+        change: impl FnOnce(&mut Self, &mut Worker) -> Result<()>,
+    ) -> Result<()> {
+        let Some(old) = self.records.worker(self.cx, session)? else { return Ok(()) };
+        let mut new = old.clone();
+        change(self, &mut new)?;
+        self.records.replace_worker(self.cx, Some(&old), Some(&new))
+    }
+}

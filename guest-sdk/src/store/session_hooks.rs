@@ -1,0 +1,126 @@
+//! Tells the collections about their timers, and about sessions, also those from before a deployment
+//! (docs/module-abi.md, "Existing sessions").
+
+use crate::context::Context;
+use crate::error::Result;
+use crate::host::{Level, Order};
+use crate::log;
+use crate::module::{Module, Timer};
+use crate::session::{Capabilities, SessionEnd, SessionId};
+use crate::store::Key as _;
+use crate::store::atomic::atomically;
+use crate::store::cursor::past;
+use crate::wire::Returned;
+
+/// Maximum number of entries that a collection removes at once when a session ends.
+pub(super) const REMOVED_AT_ONCE: usize = 1000;
+/// Prefix of the timer that continues the end of a session. [`Timers`](crate::Timers) never begin with
+/// a zero byte.
+const END_TIMER: &[u8] = b"\0session-end\0";
+/// Payload of that timer for the only reason that matters to a collection.
+const CLOSED_BY_CLIENT: &[u8] = b"closed";
+/// Returns true if a collection has added the session.
+pub(crate) fn begin<M: Module>(
+    cx: &mut Context<'_, M>,
+    session: SessionId,
+    capabilities: &Capabilities,
+) -> Result<bool> {
+    let mut is_added = false;
+    for collection in M::COLLECTIONS {
+        is_added |= collection.begin(cx, session, capabilities)?;
+    }
+    Ok(is_added)
+}
+
+pub(crate) fn end<M: Module>(
+    cx: &mut Context<'_, M>,
+    session: SessionId,
+    reason: SessionEnd,
+) -> Result<()> {
+    let mut is_done = true;
+    for collection in M::COLLECTIONS {
+        is_done &= collection.end(cx, session, reason)?;
+    }
+    if !is_done {
+        // An operation has limits, so another one removes the rest.
+        end_later(cx, session, reason);
+    }
+    Ok(())
+}
+
+fn end_later<M: Module>(cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) {
+    let payload = if reason == SessionEnd::ClosedByClient { CLOSED_BY_CLIENT } else { b"" };
+    let now = cx.time();
+    cx.set_timer([END_TIMER, &session.to_bytes()].concat(), now, payload);
+}
+
+/// Returns false if the timer belongs to the module itself.
+pub(crate) fn timer<M: Module>(cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
+    if let Some(id) = timer.key.strip_prefix(END_TIMER).and_then(|id| id.try_into().ok()) {
+        let is_closed = timer.payload == CLOSED_BY_CLIENT;
+        let reason = if is_closed { SessionEnd::ClosedByClient } else { SessionEnd::Other };
+        end(cx, SessionId::from_bytes(id), reason)?;
+        return Ok(true);
+    }
+    for collection in M::COLLECTIONS {
+        if collection.timer(cx, timer)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Panics if the module does not list a collection, which would then keep the entries of ended sessions.
+pub(super) fn check_listed<M: Module>(name: &str) {
+    let is_listed = M::COLLECTIONS.iter().any(|collection| collection.name() == name);
+    assert!(is_listed, "COLLECTIONS of the module lacks the collection {name:?}");
+}
+
+/// Adds an existing session to the collections that lack it. Closes the session if the module refuses it.
+pub(crate) fn session_exists<M: Module>(
+    cx: &mut Context<'_, M>,
+    session: SessionId,
+    capabilities: &Capabilities,
+) -> Result<Returned> {
+    let adopted = atomically(cx, |cx| {
+        if begin(cx, session, capabilities)? {
+            M::session_adopted(cx, session, capabilities)?;
+        }
+        Ok(())
+    });
+    if let Err(error) = adopted {
+        log!(cx, Level::Warn, "closing session {session}, which this module refuses: {error}");
+        cx.close_session(session);
+    }
+    session_after(cx, session).map(Returned::Response)
+}
+
+/// Removes a session whose end another version of the module got.
+pub(crate) fn session_gone<M: Module>(
+    cx: &mut Context<'_, M>,
+    session: SessionId,
+) -> Result<Returned> {
+    // Nobody could report to this collection meanwhile, so the attempts of the session's jobs do not count.
+    let reason = SessionEnd::ClosedByClient;
+    if atomically(cx, |cx| end(cx, session, reason)).is_err() {
+        // The host repeats a timer that fails, but not this call.
+        end_later(cx, session, reason);
+    }
+    session_after(cx, session).map(Returned::Response)
+}
+
+/// Returns the id of the next session that a collection has, or nothing.
+pub(super) fn session_after<M: Module>(cx: &Context<'_, M>, last: SessionId) -> Result<Vec<u8>> {
+    let mut ids = Vec::new();
+    for prefix in M::COLLECTIONS.iter().filter_map(|collection| collection.sessions_prefix()) {
+        let start = past([&*prefix, &last.to_bytes()].concat());
+        let end = past(prefix.clone());
+        if start < end {
+            let found = cx.store().scan(&start, &end, Order::Ascending, 1, 0)?;
+            ids.extend(
+                found.iter().filter_map(|(key, _)| SessionId::decode(&mut &key[prefix.len()..])),
+            );
+        }
+    }
+    Ok(ids.into_iter().min().map_or_else(Vec::new, |id| id.to_bytes().to_vec()))
+}
