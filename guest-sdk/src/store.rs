@@ -69,6 +69,21 @@ mod sealed {
     pub trait Sealed {}
 }
 
+/// Implements `Sealed` for the handle of a collection, and a `Debug` that shows only its name.
+macro_rules! handle {
+    ($type:ident $(<$($parameter:ident),+>)?, |$this:ident| $name:expr) => {
+        impl $(<$($parameter),+>)? $crate::store::sealed::Sealed for $type $(<$($parameter),+>)? {}
+
+        impl $(<$($parameter),+>)? std::fmt::Debug for $type $(<$($parameter),+>)? {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                let $this = self;
+                f.debug_tuple(stringify!($type)).field(&$name).finish()
+            }
+        }
+    };
+}
+use handle;
+
 /// Reads bytes from the store.
 #[derive(Clone, Copy)]
 pub struct Store<'a> {

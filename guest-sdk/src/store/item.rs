@@ -1,6 +1,5 @@
 //! A single stored value.
 
-use std::fmt;
 use std::marker::PhantomData;
 
 use crate::codec::{Codec, Json};
@@ -8,7 +7,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
 use crate::store::stored::Stored;
-use crate::store::{Collection, Name, sealed};
+use crate::store::{Collection, Name, handle};
 
 /// A single stored value: `const VALUE: Item<u64> = Item::new("value")`.
 ///
@@ -95,7 +94,7 @@ impl<V, C: Codec<V>> Item<V, C> {
     }
 }
 
-impl<V, C> sealed::Sealed for Item<V, C> {}
+handle!(Item<V, C>, |this| this.name.0);
 
 impl<V, C: Codec<V>, M: Module> Collection<M> for Item<V, C> {
     fn name(&self) -> &'static str {
@@ -108,11 +107,5 @@ impl<V, C: Codec<V>, M: Module> Collection<M> for Item<V, C> {
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
         self.name.check_entry::<(), V, C>(key, value)
-    }
-}
-
-impl<V, C> fmt::Debug for Item<V, C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Item").field(&self.name.0).finish()
     }
 }

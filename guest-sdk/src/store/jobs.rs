@@ -1,7 +1,5 @@
 //! Jobs that clients do for a module.
 
-use std::fmt;
-
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -18,7 +16,7 @@ use crate::store::job_scheduler::{CAPABILITY_BYTES_MAX, JobScheduler};
 use crate::store::migration::each_entry;
 use crate::store::session_hooks::check_listed;
 use crate::store::stored::Stored;
-use crate::store::{Collection, FailedJob, Job, JobTotals, sealed};
+use crate::store::{Collection, FailedJob, Job, JobTotals, handle};
 
 /// Jobs for clients, such as mails to send: `const MAILS: Jobs<Mail> = Jobs::new("mails")`.
 ///
@@ -293,7 +291,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
     }
 }
 
-impl<J> sealed::Sealed for Jobs<J> {}
+handle!(Jobs<J>, |this| this.records.name.0);
 
 impl<J, M> Collection<M> for Jobs<J>
 where
@@ -335,11 +333,5 @@ where
 
     fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
         self.scheduler(cx).timer(timer)
-    }
-}
-
-impl<J> fmt::Debug for Jobs<J> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Jobs").field(&self.records.name.0).finish()
     }
 }

@@ -1,7 +1,6 @@
 //! A map of keys to values.
 
 use std::borrow::Borrow;
-use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
@@ -15,7 +14,7 @@ use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
 use crate::store::range::{Range, SetRange};
 use crate::store::stored::Stored;
-use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, sealed};
+use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, handle};
 
 /// An ordered map of keys to values: `const JOBS: Map<u64, Job> = Map::new("jobs")`.
 ///
@@ -271,7 +270,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
 /// Approximate number of bytes that one step of a migration reads.
 const STEP_BYTES: usize = 1 << 20;
 
-impl<K, V, C> sealed::Sealed for Map<K, V, C> {}
+handle!(Map<K, V, C>, |this| this.name.0);
 
 impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Map<K, V, C> {
     fn name(&self) -> &'static str {
@@ -284,11 +283,5 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Map<K, V, C> {
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
         self.name.check_entry::<K, V, C>(key, value)
-    }
-}
-
-impl<K, V, C> fmt::Debug for Map<K, V, C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Map").field(&self.name.0).finish()
     }
 }

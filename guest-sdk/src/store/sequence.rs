@@ -1,13 +1,11 @@
 //! Unique numbers.
 
-use std::fmt;
-
 use crate::codec::Json;
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::module::Module;
 use crate::store::stored::Stored;
-use crate::store::{Collection, Item, sealed};
+use crate::store::{Collection, Item, handle};
 
 /// A source of unique numbers 1, 2, 3 and so on: `const IDS: Sequence = Sequence::new("ids")`.
 ///
@@ -92,7 +90,7 @@ impl Sequence {
     }
 }
 
-impl sealed::Sealed for Sequence {}
+handle!(Sequence, |this| this.last.name().0);
 
 impl<M: Module> Collection<M> for Sequence {
     fn name(&self) -> &'static str {
@@ -105,11 +103,5 @@ impl<M: Module> Collection<M> for Sequence {
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
         Collection::<M>::check_entry(&self.last, key, value)
-    }
-}
-
-impl fmt::Debug for Sequence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Sequence").field(&self.last.name().0).finish()
     }
 }

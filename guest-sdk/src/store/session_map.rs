@@ -1,6 +1,5 @@
 //! A map whose entries end with their session.
 
-use std::fmt;
 use std::marker::PhantomData;
 
 use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
@@ -15,7 +14,7 @@ use crate::session::{SessionEnd, SessionId};
 use crate::store::atomic::Writes;
 use crate::store::budget::Budget;
 use crate::store::stored::Stored;
-use crate::store::{Collection, Key, Map, Name, Set, sealed};
+use crate::store::{Collection, Key, Map, Name, Set, handle};
 
 /// A map whose entries end with the session that owns them, for locks and presence:
 /// `const LOCKS: SessionMap<String, u64> = SessionMap::new("locks")`.
@@ -193,7 +192,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
     }
 }
 
-impl<K, V> sealed::Sealed for SessionMap<K, V> {}
+handle!(SessionMap<K, V>, |this| this.name);
 
 impl<K, V, M> Collection<M> for SessionMap<K, V>
 where
@@ -234,11 +233,5 @@ where
             budget.spend(self.release(cx, session, key)?.1);
         }
         Ok(keys.len() < REMOVED_AT_ONCE)
-    }
-}
-
-impl<K, V> fmt::Debug for SessionMap<K, V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("SessionMap").field(&self.name).finish()
     }
 }

@@ -1,13 +1,11 @@
 //! Sessions and their capabilities.
 
-use std::fmt;
-
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::stored::Stored;
-use crate::store::{Collection, Map, Name, sealed};
+use crate::store::{Collection, Map, Name, handle};
 
 /// The sessions that exist, with their capabilities:
 /// `const SESSIONS: Sessions = Sessions::new("sessions")`.
@@ -108,7 +106,7 @@ impl Sessions {
     }
 }
 
-impl sealed::Sealed for Sessions {}
+handle!(Sessions, |this| this.name);
 
 impl<M: Module> Collection<M> for Sessions {
     fn name(&self) -> &'static str {
@@ -154,11 +152,5 @@ impl<M: Module> Collection<M> for Sessions {
         }
         self.by_session().remove(cx, &(BY_SESSION, session))?;
         Ok(true)
-    }
-}
-
-impl fmt::Debug for Sessions {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Sessions").field(&self.name).finish()
     }
 }

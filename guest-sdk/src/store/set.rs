@@ -1,7 +1,6 @@
 //! A set of keys.
 
 use std::borrow::Borrow;
-use std::fmt;
 use std::ops::RangeBounds;
 
 use crate::codec::Raw;
@@ -10,7 +9,7 @@ use crate::error::Result;
 use crate::module::Module;
 use crate::store::range::SetRange;
 use crate::store::stored::Stored;
-use crate::store::{Collection, EncodeKey, HasPrefix, Key, Map, sealed};
+use crate::store::{Collection, EncodeKey, HasPrefix, Key, Map, handle};
 
 /// An ordered set of keys: `const WATCHERS: Set<(String, SessionId)> = Set::new("watchers")`.
 ///
@@ -190,7 +189,7 @@ impl<K: Key> Set<K> {
     }
 }
 
-impl<K> sealed::Sealed for Set<K> {}
+handle!(Set<K>, |this| this.map.name().0);
 
 impl<K: Key, M: Module> Collection<M> for Set<K> {
     fn name(&self) -> &'static str {
@@ -203,11 +202,5 @@ impl<K: Key, M: Module> Collection<M> for Set<K> {
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
         self.map.check_entry(key, value)
-    }
-}
-
-impl<K> fmt::Debug for Set<K> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Set").field(&self.map.name().0).finish()
     }
 }

@@ -1,7 +1,6 @@
 //! A map whose entries can also be found by other fields.
 
 use std::borrow::Borrow;
-use std::fmt;
 use std::ops::RangeBounds;
 
 use crate::codec::{Codec, Json};
@@ -12,7 +11,7 @@ use crate::error::Result;
 use crate::module::Module;
 use crate::store::atomic::Writes;
 use crate::store::cursor::Bounds;
-use crate::store::{EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, TableIndex, sealed};
+use crate::store::{EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, TableIndex, handle};
 
 /// A map with indexes, which always match its entries.
 ///
@@ -293,10 +292,4 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     }
 }
 
-impl<K, V, C> sealed::Sealed for Table<K, V, C> {}
-
-impl<K, V, C> fmt::Debug for Table<K, V, C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Table").field(&self.entries.name().0).finish()
-    }
-}
+handle!(Table<K, V, C>, |this| this.entries.name().0);

@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::host::{Order, Parts};
 use crate::module::Module;
 use crate::store::page::Filter;
-use crate::store::{Key, Name, Page, Set, SetRange, Store, sealed};
+use crate::store::{Key, Name, Page, Set, SetRange, Store, handle, sealed};
 
 /// Finds the entries of a [`Table`](crate::Table) by a field of their values.
 ///
@@ -146,7 +146,7 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
     }
 }
 
-impl<I, K, V> sealed::Sealed for Index<I, K, V> {}
+handle!(Index<I, K, V>, |this| this.name);
 
 impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     fn name(&self) -> &'static str {
@@ -177,12 +177,6 @@ fn row_key<I: Key>(index: Name, stored: &[u8]) -> Option<&[u8]> {
     let mut rest = index.strip(stored)?;
     I::decode(&mut rest)?;
     Some(rest)
-}
-
-impl<I, K, V> fmt::Debug for Index<I, K, V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Index").field(&self.name).finish()
-    }
 }
 
 /// Iterator over entries of a [`Table`](crate::Table), in the order of an [`Index`].

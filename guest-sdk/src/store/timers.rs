@@ -1,6 +1,5 @@
 //! Timers with typed keys.
 
-use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::module::{Module, Timer};
 use crate::session::Timestamp;
 use crate::store::stored::Stored;
-use crate::store::{Collection, EncodeKey, Key, Name, sealed};
+use crate::store::{Collection, EncodeKey, Key, Name, handle};
 
 /// Timers with keys of one type, which can also repeat: `const HOLDS: Timers<u64> = Timers::new("holds")`.
 ///
@@ -164,7 +163,7 @@ impl<K: Key> Timers<K> {
     }
 }
 
-impl<K> sealed::Sealed for Timers<K> {}
+handle!(Timers<K>, |this| this.name.0);
 
 /// Lets a deployment compare the timers. `#[module]` lists those of its `#[timer]` functions by itself.
 impl<K: Key, M: Module> Collection<M> for Timers<K> {
@@ -190,11 +189,5 @@ impl EncodeKey for () {
 impl Key for () {
     fn decode(_: &mut &[u8]) -> Option<Self> {
         Some(())
-    }
-}
-
-impl<K> fmt::Debug for Timers<K> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Timers").field(&self.name.0).finish()
     }
 }

@@ -1,6 +1,5 @@
 //! Topics to which sessions subscribe.
 
-use std::fmt;
 use std::marker::PhantomData;
 
 use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
@@ -12,7 +11,7 @@ use crate::error::Result;
 use crate::module::Module;
 use crate::session::{SessionEnd, SessionId};
 use crate::store::stored::Stored;
-use crate::store::{Collection, Key, Name, Set, SetRange, sealed};
+use crate::store::{Collection, Key, Name, Set, SetRange, handle};
 
 /// Subscriptions of sessions to topics: `const PRICES: Topics<String> = Topics::new("prices")`.
 ///
@@ -165,7 +164,7 @@ impl<T: Key + Clone> Topics<T> {
     }
 }
 
-impl<T> sealed::Sealed for Topics<T> {}
+handle!(Topics<T>, |this| this.name);
 
 impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
     fn name(&self) -> &'static str {
@@ -195,11 +194,5 @@ impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
             self.unsubscribe(cx, session, topic)?;
         }
         Ok(topics.len() < REMOVED_AT_ONCE)
-    }
-}
-
-impl<T> fmt::Debug for Topics<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Topics").field(&self.name).finish()
     }
 }
