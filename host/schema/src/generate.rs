@@ -7,6 +7,7 @@ mod check;
 mod merge;
 mod names;
 mod python;
+mod runtime;
 mod shapes;
 mod typescript;
 

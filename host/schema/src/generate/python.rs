@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use super::runtime::{self, fill};
 use heck::{ToSnakeCase as _, ToUpperCamelCase as _};
 
 use super::merge::Merged;
@@ -10,7 +11,6 @@ use super::names::{Scope, identifier, is_identifier};
 use super::{Language, Precision, comment_lines, heading, quoted, shapes, union};
 use crate::{Field, Kind, NamedError, Operation, Schema, Type, path_segment};
 
-const RUNTIME: &str = include_str!("runtime.py");
 /// Names of types that get a `_`, although the runtime does not use them.
 const TYPES: &[&str] = &["Iterator"];
 /// Names of members that every client has, and of functions that its methods use.
@@ -38,8 +38,15 @@ const ERRORS: &str = "Arithmetic Assertion Attribute BlockingIO BrokenPipe Buffe
 const TUPLE: &str = "_builtins.tuple";
 const PROPERTY: &str = "_builtins.property";
 const NEVER: &str = "_typing.Never";
-/// Names that the runtime imports for the generated code.
-const IMPORTS: &[&str] = &["Literal", "NotRequired", "TypeAlias", "TypedDict", "final"];
+/// Names that the generated code may use, with their imports.
+const IMPORTS: [(&str, &str); 6] = [
+    (NEVER, "import typing as _typing"),
+    ("Literal", "from typing import Literal"),
+    ("NotRequired", "from typing import NotRequired"),
+    ("TypeAlias", "from typing import TypeAlias"),
+    ("TypedDict", "from typing import TypedDict"),
+    ("final", "from typing import final"),
+];
 
 pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     let mut types = Types::new(schema, precision);
@@ -135,24 +142,20 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
 
 /// Returns the runtime for the generated `code`.
 fn runtime(schema: &Schema, precision: Precision, members: &mut Scope, code: &str) -> String {
-    let mut runtime = RUNTIME
-        .replace("close_session", &members.add("close_session".to_owned()))
-        .replace("  # noqa: F401", "");
-    for name in IMPORTS.iter().filter(|name| !code.contains(**name)) {
-        runtime = runtime.replace(&format!("\n    {name},"), "");
-    }
-    if !code.contains(NEVER) {
-        runtime = runtime.replace("\nimport typing as _typing", "");
-    }
+    let imports = IMPORTS.into_iter().filter(|(name, _)| code.contains(name));
+    let runtime = runtime::python(imports.map(|(_, import)| import));
+    let runtime = fill(&runtime, "close_session", &members.add("close_session".to_owned()));
     let mut has_tuples = false;
     schema.visit(&mut |_, ty| has_tuples |= matches!(ty, Type::Tuple(_)));
-    if !has_tuples || precision == Precision::Loose {
-        return runtime;
+    let marker = "_SHAPES: dict[str, Any] = {";
+    let mut table = marker.to_owned();
+    if has_tuples && precision == Precision::Exact {
+        table.push('\n');
+        table.extend(
+            shapes::entries(schema, Language::Python).iter().map(|it| format!("    {it},\n")),
+        );
     }
-    let entries = shapes::entries(schema, Language::Python);
-    let entries: String = entries.iter().map(|entry| format!("    {entry},\n")).collect();
-    let table = "_SHAPES: dict[str, Any] = {";
-    runtime.replace(table, &format!("{table}\n{entries}"))
+    fill(&runtime, marker, &table)
 }
 
 /// The last parameter of a command.
@@ -210,7 +213,8 @@ impl Method {
 /// Returns the names that the runtime needs. A type of the module with such a name gets another one.
 fn runtime_names() -> Scope {
     let comments = [("\"\"\"", "\"\"\""), ("#", "\n"), ("\"", "\""), ("'", "'")];
-    let mut names = Scope::of_code(RUNTIME, &comments);
+    let runtime = runtime::python(IMPORTS.into_iter().map(|(_, import)| import));
+    let mut names = Scope::of_code(&runtime, &comments);
     // The others are local variables.
     names.0.retain(|name| !name.starts_with(char::is_lowercase));
     GLOBALS.split(' ').for_each(|name| names.insert(name));

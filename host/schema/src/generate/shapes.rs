@@ -1,5 +1,5 @@
 //! The types of a module as data. With them, a runtime tells integers from floats, and tuples from
-//! lists. `JsonShape` in `runtime.ts` describes the format.
+//! lists. `JsonShape` in `typescript/shapes.ts` describes the format.
 
 use super::merge::Merged;
 use super::{Language, is_wide, quoted};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use super::runtime::{self, fill};
 use heck::{ToLowerCamelCase as _, ToUpperCamelCase as _};
 
 use super::merge::Merged;
@@ -12,7 +13,6 @@ use super::{
 };
 use crate::{Field, Kind, Operation, Schema, Type, Variant, path_segment};
 
-const RUNTIME: &str = include_str!("runtime.ts");
 /// Names of types that are exported with `_`.
 const TYPES: &[&str] = &[
     "Array",
@@ -60,8 +60,9 @@ const LIVE: Calling = Calling {
 };
 
 pub(super) fn client(schema: &Schema, precision: Precision) -> String {
+    let runtime = runtime::typescript();
     // A name that the runtime needs is exported under an alias.
-    let mut locals = Scope::of_code(RUNTIME, &[("/*", "*/"), ("//", "\n")]);
+    let mut locals = Scope::of_code(&runtime, &[("/*", "*/"), ("//", "\n")]);
     WORDS.split(' ').for_each(|word| locals.insert(word));
     let mut exported = Scope::default();
     let mut aliases = String::new();
@@ -89,10 +90,10 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
         + &types.queries(&members.add("live".to_owned()), &LIVE);
     let entries = shapes::entries(schema, Language::TypeScript);
     let entries: String = entries.iter().map(|entry| format!("  {entry},\n")).collect();
-    let runtime = RUNTIME
-        .replace("closeSession", &members.add("closeSession".to_owned()))
-        .replace("EXACT: boolean = false", &format!("EXACT: boolean = {}", types.is_exact()))
-        .replace("JsonShape> = {};", &format!("JsonShape> = {{\n{entries}}};"));
+    let runtime = fill(&runtime, "closeSession", &members.add("closeSession".to_owned()));
+    let exact = format!("EXACT: boolean = {}", types.is_exact());
+    let runtime = fill(&runtime, "EXACT: boolean = false", &exact);
+    let runtime = fill(&runtime, "JsonShape> = {};", &format!("JsonShape> = {{\n{entries}}};"));
     let mut file = format!("// {}\n\n{runtime}\n", heading(schema, "ts", precision));
     for (name, definition) in &schema.types {
         let comment = comment(definition.description.as_deref(), "");

@@ -1,0 +1,230 @@
+# Calls and sessions: the rules of the API, without input and output.
+
+from __future__ import annotations
+
+import builtins as _builtins
+import contextlib
+import json
+import os
+import random as _random
+import socket
+import ssl
+import time
+import urllib.error
+import uuid
+import weakref
+from collections import abc
+from typing import Any
+
+from .blocking_io import _close_in_process
+from .environment import _TlsContext
+from .errors import QuorateError, _error_of
+from .shapes import ABSENT
+from .streams import SILENCE_MAX
+
+_Token = str | abc.Callable[[], str | abc.Awaitable[str]] | None
+
+#: Time limit for closing a session, in seconds.
+_CLOSE_TIME_MAX = 3.0
+_STREAM = "/v1/stream?ack=client"
+_LIVE = "/v1/live"
+
+
+class _Link:
+    """The nodes of a cluster, and a session with it."""
+
+    def __init__(
+        self, urls: list[str], token: _Token, timeout: float, tls: _TlsContext | None
+    ) -> None:
+        self.urls = urls
+        self.token = token
+        self.timeout = timeout
+        self.tls = tls
+        #: Position in `urls` of the node that is asked next.
+        self.node = 0
+        self.capabilities = ""
+        #: Value of the header `Quorate-Session`. Empty before the first stream.
+        self.session = ""
+        self.is_closed = False
+        #: Breaks the connection of the stream.
+        self.disconnect: abc.Callable[[], object] | None = None
+        self._at_exit: weakref.finalize[Any, _Link] | None = None
+
+    def __getstate__(self) -> dict[str, object]:
+        """Another process gets the session, but not its stream."""
+        return {**self.__dict__, "disconnect": None, "_at_exit": None}
+
+    def fork(self, capabilities: dict[str, str]) -> _Link:
+        """Returns a link to the same nodes, for a new session."""
+        link = _Link(self.urls, self.token, self.timeout, self.tls)
+        pairs = [f"{name}={value}" for name, value in capabilities.items()]
+        link.capabilities = ", ".join(pairs) or self.capabilities
+        link.node = self.node
+        return link
+
+    def command(self, path: str, content: object, key: str | None) -> _Call:
+        # The cluster remembers keys with this prefix for minutes, and others for hours.
+        prefix = "quorate-" if self.timeout <= 60 else ""
+        headers = {"Idempotency-Key": key or prefix + uuid.uuid4().hex}
+        call = _Call(self, "/v1/call" + path, content, {**headers, "Quorate-Session": self.session})
+        if key:
+            # Another process may have used the caller's key.
+            call.applied = "unknown"
+        return call
+
+    def query(self, path: str, content: object) -> _Call:
+        return _Call(self, "/v1/query" + path, content, {})
+
+    def stream(self, last: str) -> _Call:
+        headers = {
+            "Last-Event-ID": last,
+            "Quorate-Session": self.session,
+            "Quorate-Capability": "" if self.session else self.capabilities,
+        }
+        return _Call(self, _STREAM, ABSENT, headers)
+
+    def acknowledgement(self, stream: _Call, event: str) -> _Call:
+        """Only the node that serves the stream takes this call."""
+        call = _Call(self, "/v1/ack", {"id": event}, {})
+        call.node = stream.node
+        call.is_repeated = False
+        return call
+
+    def closing(self) -> _Call:
+        call = _Call(self, "/v1/close", ABSENT, {"Quorate-Session": self.session})
+        call.deadline = time.monotonic() + _CLOSE_TIME_MAX
+        return call
+
+    def begin_loop(self) -> None:
+        if self.is_closed:
+            self.session, self.is_closed = "", False
+
+    def connected(self, session: str) -> None:
+        if session == self.session:
+            return
+        self.session = session
+        # The finalizer must not keep this link alive, so it gets a copy.
+        twin = self.fork({})
+        twin.session = session
+        self._at_exit = weakref.finalize(self, _close_in_process, os.getpid(), twin)
+
+    def stop(self) -> bool:
+        """Ends the loop of requests. Returns true if there is a session to close."""
+        self.is_closed = True
+        if self.disconnect is not None:
+            with contextlib.suppress(OSError):
+                self.disconnect()
+        return bool(self.session) and (self._at_exit is None or self._at_exit.alive)
+
+    def closed(self, error: QuorateError | None) -> None:
+        if self._at_exit is not None:
+            self._at_exit.detach()
+        # With `not-found`, the node is too old to close sessions.
+        if error is not None and error.type != "not-found":
+            raise error
+
+
+class _Call:
+    """A request that goes to one node after the other, until one answers or the time is over."""
+
+    def __init__(self, link: _Link, path: str, content: object, headers: dict[str, str]) -> None:
+        self.link = link
+        self.path = path
+        self.body = b"" if content is ABSENT else json.dumps(content).encode()
+        self.headers: dict[str, str] = {}
+        self._add_headers({"Content-Type": "application/json", **headers})
+        if isinstance(link.token, str):
+            self._add_headers({"Authorization": f"Bearer {link.token}"})
+        self.node = link.node
+        self.deadline = time.monotonic() + link.timeout
+        self.applied = "no"
+        self.is_repeated = True
+        self._pause = 0.01
+        self._unusable: set[str] = set()
+        self._may_renew = _builtins.callable(link.token)
+
+    def _add_headers(self, headers: dict[str, str]) -> None:
+        self.headers |= {name: value.strip() for name, value in headers.items() if value}
+        for name, value in self.headers.items():
+            if not all(char == "\t" or " " <= char <= "\xff" for char in value):
+                raise ValueError(f"the header {name} has a character that HTTP does not allow")
+
+    @contextlib.contextmanager
+    def asking_for_token(self) -> abc.Iterator[None]:
+        """An earlier attempt may have been applied, and the caller must learn that."""
+        try:
+            yield
+        except Exception as error:
+            message = f"the token function failed: {error!r}"
+            raise QuorateError("no-token", message, self.applied) from error
+
+    def authorize(self, token: object) -> None:
+        """Takes the result of the token function."""
+        if not isinstance(token, str) or not token:
+            raise ValueError("it has returned no token")
+        self._add_headers({"Authorization": f"Bearer {token}"})
+
+    @property
+    def url(self) -> str:
+        return self.link.urls[self.node % len(self.link.urls)]
+
+    @property
+    def time_limit(self) -> float:
+        """The time for the next attempt, in seconds."""
+        return min(max(self.deadline - time.monotonic(), 0.001), SILENCE_MAX)
+
+    def refused(self, status: int, body: bytes) -> float:
+        """Reads an error of HTTP. Raises it, or returns the pause before the next attempt."""
+        if status == 401 and self._may_renew:
+            self._may_renew = False
+            return 0.0
+        text = body.decode(errors="replace")
+        try:
+            problem = json.loads(text)
+        except ValueError:
+            problem = None
+        # A proxy may answer with any body.
+        if isinstance(problem, dict) and str(problem.get("type")).startswith("urn:quorate:"):
+            error = _error_of(problem)
+            slug, message, applied = error.type, str(error), error.applied
+            # Only the module's own errors have a code.
+            outcomes = ("application-error", "module-trapped", "key-used")
+            is_refused = slug in outcomes or error.code is not None
+            # Only these are outcomes of the command. Others say nothing about earlier attempts.
+            if applied == "yes" or (applied == "no" and is_refused):
+                raise error
+            had_no_effect = applied == "no" or problem.get("attempt") == "not-applied"
+        else:
+            slug, message, had_no_effect = "http", f"status {status}: {text}", False
+        if not had_no_effect:
+            self.applied = "unknown"
+        # With 429, the node may not have noticed yet that the last stream is closed.
+        if status not in (502, 503, 504) and (status, self.path) != (429, _LIVE):
+            raise QuorateError(slug, message, self.applied)
+        return self._next(message)
+
+    def failed(self, error: Exception) -> float:
+        """Reads an error of the connection. Raises it, or returns the pause."""
+        cause = error.reason if isinstance(error, urllib.error.URLError) else error
+        if isinstance(cause, ssl.SSLCertVerificationError) or (
+            isinstance(cause, ssl.SSLError) and "WRONG_VERSION_NUMBER" in str(cause)
+        ):
+            remedy = 'for the TLS of a node, pass `ca`, and perhaps `server_name="node"`'
+            message = f"no TLS with {self.url}: {cause}; {remedy}"
+            self._unusable.add(self.url)
+            if self._unusable.issuperset(self.link.urls):
+                raise QuorateError("tls", message, self.applied)
+            return self._next(message)
+        if not isinstance(cause, (_builtins.ConnectionRefusedError, socket.gaierror)):
+            self.applied = "unknown"
+        return self._next(f"{self.url} does not answer: {str(cause) or repr(cause)}")
+
+    def _next(self, reason: str) -> float:
+        self._pause = min(2 * self._pause, 1.0)
+        self.node += 1
+        self.link.node = self.node
+        if self.path in (_STREAM, _LIVE) and self.link.is_closed:
+            raise QuorateError("aborted", "the session is closed", self.applied)
+        if not self.is_repeated or time.monotonic() + self._pause >= self.deadline:
+            raise QuorateError("timeout", reason, self.applied)
+        return self._pause * _random.uniform(0.5, 1.0)

@@ -1,0 +1,141 @@
+/// <reference lib="es2020" />
+
+// The class that each generated client extends, and its options.
+
+import type { QuorateError } from "./errors.ts";
+import { ClusterLink } from "./link.ts";
+import { LiveConnection, LiveSubscription } from "./live.ts";
+import { decode, encode, SHAPES, shapeOf, variantOf } from "./shapes.ts";
+
+/** Options of a call. */
+export interface Options {
+  /** Commands with the same key take effect once. By default, each call has a key of its own. */
+  key?: string;
+  /** Time limit for the call and its retries, in milliseconds. By default 30 000. */
+  timeout?: number;
+  /** Cancels the call, which then fails with the type `aborted`. A command may still take effect. */
+  signal?: AbortSignal;
+}
+
+/** Options of a stream. */
+interface QuorateStreamOptions {
+  /** Time limit for finding a node, in milliseconds. By default 30 000. */
+  timeout?: number;
+  /** Ends the stream, and closes its session. */
+  signal?: AbortSignal;
+}
+
+/** Options of a live query. */
+interface QuorateLiveOptions {
+  /** Ends the loop. */
+  signal?: AbortSignal;
+  /** Receives the errors after which an answer may still come. Without it, they end the loop. */
+  onError?: (error: QuorateError) => void;
+  /** Is told when answers begin to arrive, and when they may be out of date. */
+  onConnection?: (isConnected: boolean) => void;
+  /**
+   * Time without a connection that is an error, in milliseconds. By default 30 000, and no limit
+   * with `onConnection`.
+   */
+  timeout?: number;
+}
+
+/** The answers of a live query. It begins when the first one is asked for. */
+interface QuorateLiveQuery<T> extends AsyncGenerator<T, void, void> {
+  /** The newest answer. It changes for all live queries of a client at the same moment. */
+  readonly latest: T | undefined;
+}
+
+/** Options of a client. */
+interface QuorateClientOptions {
+  /**
+   * Token of the client, if the cluster has keys. For a user, a function that returns the present
+   * token. It is called before each request, and with `true` if a node has refused the last token.
+   */
+  token?: string | ((wasRefused: boolean) => string | Promise<string>);
+  /** Content of the cluster's `ca.crt`, for nodes with their own TLS. Needs Node.js 20.16. */
+  ca?: string;
+  /** Name in the certificate, if it lacks the host of the URL. Every node has the name `node`. */
+  serverName?: string;
+}
+
+/** Calls a module through any node of its cluster. */
+export class Quorate<C, N> {
+  // No method of a module has a `$` in its name.
+  private readonly $link: ClusterLink;
+  private readonly $connection: LiveConnection;
+
+  /** `urls` has the addresses of one or more nodes, such as `http://127.0.0.1:7450`. */
+  constructor(urls: string | string[], options: QuorateClientOptions = {}) {
+    const trimmed = [urls].flat().map((url) => url.replace(/\/+$/, ""));
+    this.$link = new ClusterLink(trimmed, { ...options });
+    this.$connection = new LiveConnection(this.$link);
+  }
+
+  /**
+   * Returns a client with a session, such as a worker. The session begins with `requests()`, and the
+   * commands of this client then belong to it. `capabilities` tell the module what the client can do.
+   */
+  session(capabilities: Record<string, string> = {}): this {
+    return Object.assign(Object.create(this), { $link: this.$link.fork(capabilities) });
+  }
+
+  /** Ends `requests()`, and closes the session. The module releases its locks and jobs at once. */
+  closeSession(): Promise<void> {
+    return this.$link.close();
+  }
+
+  /**
+   * Runs a command in a new session, and returns what the module sends to it. Leaving the loop closes
+   * the session.
+   */
+  stream(command: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
+    return this.$link.fork({}).requests(command, options, true);
+  }
+
+  /**
+   * Returns what the module sends to this session, each request once and in order. A request is
+   * acknowledged when the next one is asked for. Lost connections are replaced. After the loop, the
+   * session lasts until it is closed or the program ends.
+   */
+  requests(command?: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
+    return this.$link.requests(command, options, false);
+  }
+
+  /** Runs a command. `returns` is the variant of the response that holds the result. */
+  protected async call<T>(
+    path: string,
+    content: unknown,
+    returns: string | undefined,
+    options: Options = {},
+  ): Promise<T> {
+    return variantOf(await this.$link.call(path, content, options), returns) as T;
+  }
+
+  /** Answers a query. */
+  protected async ask<T>(
+    path: string,
+    content: unknown,
+    returns: string | undefined,
+    options: Options = {},
+  ): Promise<T> {
+    return variantOf(await this.$link.ask(path, content, options), returns) as T;
+  }
+
+  /** Answers a query now, and again whenever the answer changes. */
+  protected $live<T>(
+    path: string,
+    content: unknown,
+    returns: string | undefined,
+    options: QuorateLiveOptions = {},
+  ): QuorateLiveQuery<T> {
+    const name = JSON.stringify(decodeURIComponent(path.slice(1)));
+    const body = content === undefined ? undefined : encode(content, shapeOf(`query${path}`), "no");
+    const query = path === "" ? (body ?? "null") : body === undefined ? name : `{${name}:${body}}`;
+    const shape = SHAPES[`answer${path}`] ?? shapeOf("answer");
+    const read = (answer: unknown) => variantOf(decode(answer, shape), returns);
+    return this.$connection.subscribe(new LiveSubscription(query, read, options));
+  }
+}
+
+export type { QuorateClientOptions, QuorateLiveOptions, QuorateLiveQuery, QuorateStreamOptions };

@@ -1,0 +1,342 @@
+// Sends calls to one node after the other, and keeps a session.
+
+import type { Options, QuorateClientOptions, QuorateStreamOptions } from "./client.ts";
+import {
+  aborted,
+  closeAtExit,
+  fetchWithTls,
+  isPage,
+  openSessions,
+  randomDigits,
+  reservePageConnection,
+  sleep,
+} from "./environment.ts";
+import { AttemptFailure, connectionFailure, problem, QuorateError } from "./errors.ts";
+import { decode, encode, parse, SHAPES, shapeOf } from "./shapes.ts";
+import { type EventSocket, SILENCE_MAX, serverSentEvents } from "./streams.ts";
+
+/** Time limit for a call and its retries, in milliseconds. */
+const TIMEOUT = 30_000;
+/** Time limit for closing a session, in milliseconds. */
+const CLOSE_TIME_MAX = 3_000;
+/** Time for which the cluster keeps a session without a stream, in milliseconds. */
+const SESSION_TIMEOUT = 90_000;
+
+/** The nodes of a cluster, and a session with it. */
+class ClusterLink {
+  readonly urls: string[];
+  private readonly options: QuorateClientOptions;
+  /** Position in `urls` of the node that is asked next. */
+  private node = 0;
+  private capabilities = "";
+  /** Value of the header `Quorate-Session`. Empty before the first stream. */
+  private session = "";
+  private opening: Promise<unknown> = Promise.resolve();
+  private closing: Promise<void> | undefined;
+  /** Each of these stops one loop of `requests`. */
+  private readonly loops = new Set<AbortController>();
+
+  constructor(urls: string[], options: QuorateClientOptions) {
+    this.urls = urls;
+    this.options = options;
+  }
+
+  /** Returns a link to the same nodes, for a new session. */
+  fork(capabilities: Record<string, string>): ClusterLink {
+    const link = new ClusterLink(this.urls, this.options);
+    const pairs = Object.entries(capabilities).map(([name, value]) => `${name}=${value}`);
+    link.capabilities = pairs.join(", ") || this.capabilities;
+    link.node = this.node;
+    return link;
+  }
+
+  async call(path: string, content: unknown, options: Options): Promise<unknown> {
+    // Another process may have used the caller's key.
+    const applied = options.key ? "unknown" : "no";
+    const body = content === undefined ? "" : encode(content, shapeOf(`command${path}`), applied);
+    // The cluster remembers keys with the prefix `quorate-` for minutes, and others for hours.
+    const prefix = (options.timeout ?? TIMEOUT) <= 60_000 ? "quorate-" : "";
+    const key = options.key || prefix + randomDigits();
+    const text = await this.retry(options, applied, async (url, { signal }) => {
+      await Promise.race([this.opening, aborted(signal)]);
+      const headers = { "idempotency-key": key, "quorate-session": this.session };
+      return (await this.post(`${url}/v1/call${path}`, headers, body, signal)).text();
+    });
+    return decode(parse(text), SHAPES[`response${path}`] ?? shapeOf("response"));
+  }
+
+  async ask(path: string, content: unknown, options: Options): Promise<unknown> {
+    const body = content === undefined ? "" : encode(content, shapeOf(`query${path}`), "no");
+    const text = await this.retry(options, "no", async (url, { signal }) =>
+      (await this.post(`${url}/v1/query${path}`, {}, body, signal)).text(),
+    );
+    return decode(parse(text), SHAPES[`answer${path}`] ?? shapeOf("answer"));
+  }
+
+  /** `ownsSession` is true if the session ends with the loop. */
+  requests<N>(command: unknown, options: QuorateStreamOptions, ownsSession: boolean) {
+    const stop = new AbortController();
+    // A session that cannot be closed expires.
+    const cancel = () => this.close().catch(() => {});
+    let isWaiting = false;
+    async function* loop(link: ClusterLink): AsyncGenerator<N, void, void> {
+      if (options.signal?.aborted) return;
+      options.signal?.addEventListener("abort", cancel);
+      link.loops.add(stop);
+      try {
+        isWaiting = true;
+        for await (const data of link.events(command, { ...options, signal: stop.signal })) {
+          isWaiting = false;
+          yield decode(parse(data), shapeOf("request")) as N;
+          isWaiting = true;
+        }
+      } catch (error) {
+        if (!stop.signal.aborted) throw error;
+      } finally {
+        isWaiting = false;
+        link.loops.delete(stop);
+        options.signal?.removeEventListener("abort", cancel);
+        if (ownsSession || stop.signal.aborted) await cancel();
+        else link.forgetLater();
+      }
+    }
+    const generator = loop(this);
+    const leave = generator.return.bind(generator);
+    // A generator handles `return()` only after the pending `next()`.
+    generator.return = (value) => {
+      if (isWaiting) void cancel();
+      return leave(value);
+    };
+    return generator;
+  }
+
+  close(): Promise<void> {
+    for (const loop of this.loops) loop.abort();
+    this.closing ??= this.opening.then(() => this.end(this.session));
+    openSessions.delete(this);
+    return this.closing;
+  }
+
+  private async end(session: string): Promise<void> {
+    if (session === "") return;
+    const headers = { "quorate-session": session };
+    try {
+      await this.retry({ timeout: CLOSE_TIME_MAX }, "no", (url, { signal }) =>
+        this.post(`${url}/v1/close`, headers, "", signal, { keepalive: true }),
+      );
+    } catch (error) {
+      // The node is too old to close sessions.
+      if (!(error instanceof QuorateError && error.type === "not-found")) throw error;
+    }
+  }
+
+  /** Frees this link once its session has expired. */
+  private forgetLater(): void {
+    const forget = () => this.loops.size === 0 && openSessions.delete(this);
+    (setTimeout(forget, SESSION_TIMEOUT) as unknown as { unref?(): void }).unref?.();
+  }
+
+  /** Returns the data of the session's events, through one connection after the other. */
+  private async *events(command: unknown, options: Options & { signal: AbortSignal }) {
+    if (this.closing !== undefined) {
+      await this.closing.catch(() => {});
+      this.closing = undefined;
+      this.session = "";
+    }
+    const { signal } = options;
+    let unsent = command;
+    let last = "";
+    while (!signal.aborted) {
+      const connecting = this.connect(last, options);
+      if (this.session === "") this.opening = connecting.catch(() => {});
+      const socket = await connecting;
+      const disconnect = () => socket.abort.abort();
+      const before = last;
+      signal.addEventListener("abort", disconnect);
+      try {
+        if (signal.aborted) return;
+        closeAtExit(this);
+        if (unsent !== undefined) await this.call("", unsent, options);
+        unsent = undefined;
+        for await (const { id, data } of serverSentEvents(socket)) {
+          yield data;
+          last = id;
+          // If this fails, the next connection begins after `last`, which acknowledges it too.
+          if (!(await this.acknowledge(socket, id))) break;
+        }
+      } finally {
+        signal.removeEventListener("abort", disconnect);
+        disconnect();
+      }
+      this.node += 1;
+      if (last === before) await sleep(100, signal);
+    }
+  }
+
+  private connect(last: string, options: Options): Promise<EventSocket> {
+    const headers = {
+      "last-event-id": last,
+      "quorate-session": this.session,
+      "quorate-capability": this.session === "" ? this.capabilities : "",
+    };
+    const attempt = async (url: string, abort: AbortController) => {
+      if (isPage) await reservePageConnection(url, abort.signal, () => this.multiplexes(url));
+      const response = await this.post(`${url}/v1/stream?ack=client`, headers, "", abort.signal);
+      this.session = response.headers.get("quorate-session") ?? "";
+      return { url, response, abort };
+    };
+    // Only the response names a new session, and without the name it cannot be closed.
+    return this.retry(options, "no", attempt, this.session === "" ? 1000 : 0);
+  }
+
+  /** Opens a stream of live queries. `abort` ends it. */
+  async openLive(
+    url: string,
+    queries: string,
+    abort: AbortController,
+    wasRefused: boolean,
+  ): Promise<EventSocket> {
+    const { signal } = abort;
+    if (isPage) await reservePageConnection(url, signal, () => this.multiplexes(url));
+    const response = await this.post(`${url}/v1/live`, {}, queries, signal, { wasRefused });
+    return { url, response, abort };
+  }
+
+  /** Tells if a request gets through beside one more stream, as with HTTP/2. */
+  private async multiplexes(url: string): Promise<boolean> {
+    const abort = new AbortController();
+    const timer = setTimeout(() => abort.abort(), CLOSE_TIME_MAX);
+    let session = "";
+    try {
+      const stream = await this.post(`${url}/v1/stream`, {}, "", abort.signal);
+      session = stream.headers.get("quorate-session") ?? "";
+      await this.post(`${url}/v1/close`, { "quorate-session": session }, "", abort.signal);
+      return true;
+    } catch (error) {
+      if (session === "") throw error;
+      if (!abort.signal.aborted) return true;
+      this.end(session).catch(() => {});
+      return false;
+    } finally {
+      clearTimeout(timer);
+      abort.abort();
+    }
+  }
+
+  /** Returns false if the node does not serve the stream. */
+  private async acknowledge({ url, abort }: EventSocket, id: string): Promise<boolean> {
+    const timer = setTimeout(() => abort.abort(), SILENCE_MAX);
+    try {
+      await this.post(`${url}/v1/ack`, {}, JSON.stringify({ id }), abort.signal);
+      return true;
+    } catch {
+      return false;
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  /**
+   * Tries one node after the other, until one answers or the time is over. `before` tells if the
+   * command may have been applied already. A cancelled attempt has `grace` milliseconds to finish.
+   */
+  private async retry<T>(
+    { timeout = TIMEOUT, signal }: Options,
+    before: "no" | "unknown",
+    attempt: (url: string, abort: AbortController) => Promise<T>,
+    grace = 0,
+  ): Promise<T> {
+    const deadline = Date.now() + timeout;
+    const unusable = new Set<string>();
+    let applied = before;
+    let node = this.node;
+    for (let pause = 20; !signal?.aborted; pause = Math.min(2 * pause, 1000)) {
+      const url = this.urls[node % this.urls.length] ?? "";
+      const abort = new AbortController();
+      const left = Math.max(deadline - Date.now(), 1);
+      let timer = setTimeout(() => abort.abort(), Math.min(left, SILENCE_MAX));
+      const cancel = () => {
+        clearTimeout(timer);
+        timer = setTimeout(() => abort.abort(), grace);
+      };
+      signal?.addEventListener("abort", cancel);
+      let failure: AttemptFailure;
+      try {
+        return await attempt(url, abort);
+      } catch (error) {
+        abort.abort();
+        if (error instanceof QuorateError) throw error;
+        failure = error instanceof AttemptFailure ? error : connectionFailure(url, error);
+      } finally {
+        clearTimeout(timer);
+        signal?.removeEventListener("abort", cancel);
+      }
+      if (!failure.hadNoEffect) applied = "unknown";
+      if (failure.scope === "node") unusable.add(url);
+      if (failure.scope === "call" || this.urls.every((other) => unusable.has(other))) {
+        throw new QuorateError(failure.type, failure.message, applied);
+      }
+      if (signal?.aborted) break;
+      node += 1;
+      this.node = node;
+      if (Date.now() + pause >= deadline) {
+        throw new QuorateError("timeout", failure.message, applied);
+      }
+      await sleep(pause, signal);
+    }
+    throw new QuorateError("aborted", "the call was cancelled", applied);
+  }
+
+  /** Sends one request, without the empty ones of `fields`. Fails unless the status is a success. */
+  private async post(
+    url: string,
+    fields: Record<string, string>,
+    body: string,
+    signal: AbortSignal,
+    { keepalive = false, wasRefused = false } = {},
+  ): Promise<globalThis.Response> {
+    const { token: source, ca, serverName } = this.options;
+    const isRenewable = typeof source === "function";
+    const token = isRenewable ? await askForToken(() => source(wasRefused), signal) : source;
+    const headers: Record<string, string> = { "content-type": "application/json" };
+    const authorization = token === undefined ? "" : `Bearer ${token}`;
+    for (const [name, value] of Object.entries({ ...fields, authorization })) {
+      if (/[^\t -\xff]/.test(value.trim())) {
+        const message = `the header ${name} has a character that HTTP does not allow`;
+        throw new AttemptFailure("invalid-request", message, "call", true);
+      }
+      if (value !== "") headers[name] = value.trim();
+    }
+    const request = { method: "POST", headers, signal };
+    const response =
+      (ca ?? serverName) !== undefined && /^https:/i.test(url)
+        ? await fetchWithTls(url, { ...request, ca, servername: serverName }, body)
+        : await fetch(url, { ...request, body, keepalive });
+    if (response.ok) return response;
+    const text = await response.text();
+    if (response.status === 401 && isRenewable && !wasRefused) {
+      return this.post(url, fields, body, signal, { keepalive, wasRefused: true });
+    }
+    throw problem(response.status, text);
+  }
+}
+
+/** Calls the token function of a client. */
+async function askForToken(
+  source: () => string | Promise<string>,
+  signal: AbortSignal,
+): Promise<string> {
+  let token: unknown;
+  try {
+    if (!signal.aborted) token = await Promise.race([source(), aborted(signal)]);
+  } catch (error) {
+    throw new AttemptFailure("no-token", `the token function failed: ${error}`, "call", true);
+  }
+  if (signal.aborted) {
+    throw new AttemptFailure("timeout", "the token function does not return", "attempt", true);
+  }
+  if (typeof token === "string" && token !== "") return token;
+  throw new AttemptFailure("no-token", "the token function returned no token", "call", true);
+}
+
+export { ClusterLink, TIMEOUT };
