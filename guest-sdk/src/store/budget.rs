@@ -1,12 +1,11 @@
 //! Limits for work that continues in another operation.
 
-use crate::store::cursor::{after, past};
-
 use crate::context::Context;
 use crate::error::Result;
 use crate::host::Order;
 use crate::module::Module;
 use crate::store::Name;
+use crate::store::cursor::{after, past};
 
 /// An entry costs as much fuel as this number of its bytes, roughly.
 const ENTRY_BYTES: usize = 256;

@@ -2,13 +2,12 @@
 //!
 //! An operation has limits on writes and fuel, so each call processes a limited number of entries.
 
-use crate::store::cursor::Bounds;
-
 use crate::codec::Codec;
 use crate::context::Context;
 use crate::error::Result;
 use crate::module::Module;
 use crate::store::atomic::Writes;
+use crate::store::cursor::Bounds;
 use crate::store::{Item, Key, Map, Name};
 
 /// A call stops after the entry that reaches this number of bytes. Its writes then fit into an

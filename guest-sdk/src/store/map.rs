@@ -4,14 +4,13 @@ use std::borrow::Borrow;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
-use crate::store::cursor::Bounds;
-
 use crate::codec::{Codec, Json};
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::host::{Order, SCAN_KEYS_MAX};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
+use crate::store::cursor::Bounds;
 use crate::store::range::{Range, SetRange};
 use crate::store::stored::Stored;
 use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, handle};

@@ -1,6 +1,5 @@
 //! Pages of a range, for lists that are too long for one answer.
 
-use crate::store::cursor::Cursor;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +7,7 @@ use crate::codec::Malformed;
 use crate::error::{Error, Result};
 use crate::host::{KEY_BYTES_MAX, SCAN_KEYS_MAX};
 use crate::store::Name;
+use crate::store::cursor::Cursor;
 
 /// A page ends after the entry that reaches this number of bytes, so that it fits into an answer.
 const PAGE_BYTES: usize = 256 << 10;

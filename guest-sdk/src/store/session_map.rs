@@ -2,7 +2,6 @@
 
 use std::marker::PhantomData;
 
-use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -13,6 +12,7 @@ use crate::module::Module;
 use crate::session::{SessionEnd, SessionId};
 use crate::store::atomic::Writes;
 use crate::store::budget::Budget;
+use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
 use crate::store::stored::Stored;
 use crate::store::{Collection, Key, Map, Name, Set, handle};
 

@@ -4,13 +4,12 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::RangeBounds;
 
-use crate::store::cursor::{Bounds, Cursor, past};
-
 use crate::codec::{Codec, Malformed};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::{Order, Parts};
 use crate::module::Module;
+use crate::store::cursor::{Bounds, Cursor, past};
 use crate::store::page::Filter;
 use crate::store::{Key, Name, Page, Set, SetRange, Store, handle, sealed};
 

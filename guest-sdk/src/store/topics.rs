@@ -2,14 +2,12 @@
 
 use std::marker::PhantomData;
 
-use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
-
-use crate::store::cursor::Bounds;
-
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
 use crate::session::{SessionEnd, SessionId};
+use crate::store::cursor::Bounds;
+use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
 use crate::store::stored::Stored;
 use crate::store::{Collection, Key, Name, Set, SetRange, handle};
 
