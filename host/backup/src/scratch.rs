@@ -4,12 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use quorate_engine::Engine;
 use quorate_runtime::drive::Driver;
 use quorate_storage::disk::Disk;
 use quorate_storage::state::{Options, SnapshotReader, StateStore};
-use quorate_storage::{Identity, LogDurability};
+use quorate_storage::{Identity, NoLog};
 
 use crate::error::{Error, Result};
 use crate::names::ClusterId;
@@ -85,19 +84,5 @@ impl Drop for Scratch {
         for name in self.disk.list().unwrap_or_default() {
             let _ = self.disk.remove(&name);
         }
-    }
-}
-
-/// The entries are in the archive already, so a flush need not wait for them.
-#[derive(Debug)]
-struct NoLog;
-
-impl LogDurability for NoLog {
-    fn newest_sequence(&self) -> u64 {
-        0
-    }
-
-    fn wait_durable(&self, _sequence: u64) -> BoxFuture<'_, io::Result<()>> {
-        Box::pin(async { Ok(()) })
     }
 }

@@ -6,26 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use futures::future::BoxFuture;
 use quorate_core::state::StateView as _;
 use quorate_runtime::drive::Driver;
 use quorate_storage::file_disk::FileDisk;
 use quorate_storage::state::{Options, StateStore};
-use quorate_storage::{Identity, LogDurability, LogPosition};
-
-/// A log without a disk.
-#[derive(Debug)]
-struct NoLog;
-
-impl LogDurability for NoLog {
-    fn newest_sequence(&self) -> u64 {
-        0
-    }
-
-    fn wait_durable(&self, _sequence: u64) -> BoxFuture<'_, std::io::Result<()>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
-}
+use quorate_storage::{Identity, LogPosition, NoLog};
 
 /// Spreads numbers over all keys.
 fn key(number: u64) -> Vec<u8> {

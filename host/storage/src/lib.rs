@@ -52,3 +52,17 @@ pub trait LogDurability: std::fmt::Debug + Send + Sync {
     /// If the log failed. Nothing becomes durable any more.
     fn wait_durable(&self, sequence: u64) -> BoxFuture<'_, std::io::Result<()>>;
 }
+
+/// Stands in for the log of a state store whose flushes wait for nothing, such as that of a replay.
+#[derive(Debug)]
+pub struct NoLog;
+
+impl LogDurability for NoLog {
+    fn newest_sequence(&self) -> u64 {
+        0
+    }
+
+    fn wait_durable(&self, _sequence: u64) -> BoxFuture<'_, std::io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+}

@@ -5,7 +5,6 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
-use futures::future::BoxFuture;
 use quorate_core::apply::{EntryResult, apply_skipping};
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::levels;
@@ -22,7 +21,7 @@ use quorate_raft::machine::stopwatch::Stopwatch;
 use quorate_runtime::drive::Driver;
 use quorate_storage::file_disk::FileDisk;
 use quorate_storage::state::{Options, StateStore};
-use quorate_storage::{Identity, LogDurability, LogPosition};
+use quorate_storage::{Identity, LogPosition, NoLog};
 
 /// Storage of the replicated data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -202,19 +201,5 @@ impl StateView for Map {
         visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
     ) -> Result<(), Fault> {
         self.read().scan(start, end, order, visit)
-    }
-}
-
-/// A log that is always durable, because only applying is measured.
-#[derive(Debug)]
-struct NoLog;
-
-impl LogDurability for NoLog {
-    fn newest_sequence(&self) -> u64 {
-        0
-    }
-
-    fn wait_durable(&self, _: u64) -> BoxFuture<'_, std::io::Result<()>> {
-        Box::pin(std::future::ready(Ok(())))
     }
 }

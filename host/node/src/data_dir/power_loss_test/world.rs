@@ -1,18 +1,16 @@
 //! The entries of the test, and the leader's snapshots.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use quorate_core::state::{Order, StateView, Visit};
 
 use quorate_runtime::drive::Driver;
 use quorate_storage::log::{EntryKind, LogEntry, LogStore};
 use quorate_storage::memory_disk::MemoryDisk;
 use quorate_storage::state::{Membership, Options, StateStore};
-use quorate_storage::{Identity, LogDurability, LogPosition};
+use quorate_storage::{Identity, LogPosition, NoLog};
 
 pub(super) type Data = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -68,20 +66,6 @@ pub(super) fn shown(view: &dyn StateView) -> Data {
 
 pub(super) fn commit(state: &StateStore, position: LogPosition) {
     state.commit(position, effect(position), membership(position));
-}
-
-/// The node that sends snapshots has no log.
-#[derive(Debug)]
-struct NoLog;
-
-impl LogDurability for NoLog {
-    fn newest_sequence(&self) -> u64 {
-        0
-    }
-
-    fn wait_durable(&self, _: u64) -> BoxFuture<'_, io::Result<()>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
 }
 
 /// Returns the chunks of a snapshot after these entries.
