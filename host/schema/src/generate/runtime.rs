@@ -5,18 +5,20 @@
 
 use std::collections::BTreeSet;
 
-/// The parts that both languages have, and further ones. A part's top level may use only earlier parts.
 macro_rules! parts {
-    ($directory:literal, $extension:literal $(, $further:literal)*) => {
-        parts!($directory, $extension; "client", "errors", "link", "live", "streams", "shapes", "environment" $(, $further)*)
-    };
-    ($directory:literal, $extension:literal; $($name:literal),+) => {
-        &[$(include_str!(concat!($directory, "/", $name, $extension))),+]
+    ($directory:literal: $($file:literal),+) => {
+        &[$(include_str!(concat!($directory, "/", $file))),+]
     };
 }
 
-const TYPESCRIPT: &[&str] = parts!("typescript", ".ts");
-const PYTHON: &[&str] = parts!("python", ".py", "blocking_io", "async_io");
+// The top level of a part may use only earlier parts.
+const TYPESCRIPT: &[&str] = parts!("typescript":
+    "client.ts", "errors.ts", "link.ts", "live.ts", "streams.ts", "shapes.ts", "environment.ts"
+);
+const PYTHON: &[&str] = parts!("python":
+    "client.py", "errors.py", "link.py", "live.py", "streams.py", "shapes.py", "environment.py",
+    "blocking_io.py", "async_io.py"
+);
 const FUTURE: &str = "from __future__ import annotations";
 
 pub(super) fn typescript() -> String {
@@ -24,7 +26,7 @@ pub(super) fn typescript() -> String {
 }
 
 /// Begins with the imports of all parts from the standard library, and with `imports` for the generated code.
-pub(super) fn python<'a>(imports: impl Iterator<Item = &'a str>) -> String {
+pub(super) fn python(imports: impl Iterator<Item = &'static str>) -> String {
     let lines = PYTHON.iter().flat_map(|&part| part.lines()).chain(imports);
     let (mut modules, mut others, mut types) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for line in lines.filter(|line| !line.starts_with("from .") && *line != FUTURE) {
