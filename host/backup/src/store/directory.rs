@@ -1,5 +1,7 @@
 //! An archive in a directory. Only its owner can read it.
 
+#![allow(clippy::disallowed_methods, reason = "simulations keep their archive in memory")]
+
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, fchown};
