@@ -4,6 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_admin_api::{ApiError, HashAt, Status};
 use quorate_gateway::client_socket::{ClientSocket, ConnectionId};
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::tls::{ANY_NODE, Tls};
