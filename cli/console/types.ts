@@ -1,5 +1,5 @@
 // The JSON that the console reads, for the type checker. The browser does not load this file.
-// host/node/src/admin/api/ defines most of it. Ids and log indexes are strings.
+// host/admin-api/ defines most of it. Ids and log indexes are strings.
 
 /** The report of `quorate cluster status`. */
 export interface Report {
