@@ -22,6 +22,11 @@ test("a refusal names each place that is not dropped, its row, and a remedy in T
   );
 });
 
+test("a rename overwrites nothing", async () => {
+  const upgraded = (await filled()).upgrade(board2, { module: "board-2", argument: "twice" });
+  await assert.rejects(upgraded, /ids would overwrite data of numbers/);
+});
+
 test("sequences, items, jobs and timers can be renamed", async () => {
   const sim = await (await filled()).upgrade(board2, { module: "board-2" });
   assert.deepEqual(await sim.call.look(), [2, "onwards", "hello"]);

@@ -79,7 +79,11 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
   const [old, prefix] = [prefixOf(oldName), prefixOf(name)];
   if (old === prefix) return;
   const move = (key: Bytes, value: Bytes) => {
-    put(checkKey(prefix + key.slice(old.length)), value);
+    const moved = checkKey(prefix + key.slice(old.length));
+    if (host.has(moved)) {
+      throw misuse(`${oldName} would overwrite data of ${name}: first rename or delete that collection`);
+    }
+    put(moved, value);
     remove(key);
   };
   convert(name, [(from, budget) => visit(old, from, budget, move), ...then]);

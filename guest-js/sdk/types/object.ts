@@ -28,7 +28,7 @@ export function isObject(value: unknown): value is Record<string, unknown> {
 }
 
 /** These have their content elsewhere, so a type whose fields are all optional would take them, and lose it. */
-const WITHOUT_FIELDS = [Uint8Array, Map, Set, Date, Promise];
+const WITHOUT_FIELDS = [Uint8Array, Map, Set, Date, Promise, RegExp];
 
 export function hasFields(value: unknown): value is Record<string, unknown> {
   return (

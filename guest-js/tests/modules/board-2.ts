@@ -1,4 +1,5 @@
 // The board with new names for everything. With the argument "forgetful", its migration ends early.
+// With "twice", it gives two collections the same name.
 
 import { command, defineModule, deleteCollection, item, jobs, map, sequence, t, timers } from "quorate";
 
@@ -26,6 +27,7 @@ export default defineModule({
       letters.migrate(cx, t.string(), (text) => ({ text }));
       if (argument === "forgetful") return;
       deleteCollection(cx, "cards");
+      if (argument === "twice") numbers.renameFrom(cx, "motto");
       numbers.renameFrom(cx, "ids");
       slogan.renameFrom(cx, "motto");
     },

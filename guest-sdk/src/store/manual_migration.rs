@@ -8,6 +8,7 @@ use crate::error::Result;
 use crate::module::Module;
 use crate::store::atomic::Writes;
 use crate::store::cursor::Bounds;
+use crate::store::migration::moved_key;
 use crate::store::{Item, Key, Map, Name};
 
 /// A call stops after the entry that reaches this number of bytes. Its writes then fit into an
@@ -160,7 +161,8 @@ impl<K, V, C> Map<K, V, C> {
     ///
     /// # Errors
     /// [`Error::KEY_TOO_LONG`](crate::Error::KEY_TOO_LONG) if a key does not fit together with the
-    /// longer name of this map.
+    /// longer name of this map; [`Error::NO_MIGRATION`](crate::Error::NO_MIGRATION) if both maps have
+    /// the same key.
     pub fn move_from<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -176,7 +178,7 @@ impl<V, C> Item<V, C> {
     /// renames an item.
     ///
     /// # Errors
-    /// None in practice.
+    /// [`Error::NO_MIGRATION`](crate::Error::NO_MIGRATION) if both items are set.
     pub fn move_from<M: Module>(&self, cx: &mut Context<'_, M>, old: &Self) -> Result<()> {
         move_entries(cx, old.name(), self.name(), 1).map(drop)
     }
@@ -213,9 +215,7 @@ fn move_entries<M: Module>(
     let entries = Bounds::all(old).first(cx.store(), limit, BATCH_BYTES_MAX)?;
     let (count, mut writes) = (entries.len() as u32, Writes::default());
     for (stored, value) in entries {
-        let mut moved = new.prefix();
-        moved.extend_from_slice(&stored[old.prefix().len()..]);
-        writes.put(moved, value)?;
+        writes.put(moved_key(cx, &stored, old, new)?, value)?;
         writes.delete(stored)?;
     }
     writes.apply(cx);

@@ -130,7 +130,8 @@ impl<M: Module> Context<'_, M> {
     /// of any kind, also a sequence, an item or jobs. The rules of [`Map::migrate`] apply.
     ///
     /// # Errors
-    /// [`Error::NO_MIGRATION`] as for [`Map::migrate`]; [`Error::KEY_TOO_LONG`].
+    /// [`Error::NO_MIGRATION`] as for [`Map::migrate`], and if both collections have the same key;
+    /// [`Error::KEY_TOO_LONG`].
     ///
     /// # Panics
     /// If a name is empty, is longer than 64 bytes, or contains a zero byte.
@@ -138,9 +139,10 @@ impl<M: Module> Context<'_, M> {
         if old == new {
             return Ok(());
         }
-        let prefix = Name::new(new).prefix();
-        each_entry(self, Name::new(old), |cx, stored, value, _| {
-            cx.store_mut().put(&[&prefix, &stored[old.len() + 1..]].concat(), value)?;
+        let (old, new) = (Name::new(old), Name::new(new));
+        each_entry(self, old, |cx, stored, value, _| {
+            let moved = moved_key(cx, stored, old, new)?;
+            cx.store_mut().put(&moved, value)?;
             cx.store_mut().delete(stored)
         })
     }
@@ -155,6 +157,23 @@ impl<M: Module> Context<'_, M> {
     pub fn delete_collection(&mut self, name: &'static str) -> Result<()> {
         each_entry(self, Name::new(name), |cx, stored, _, _| cx.store_mut().delete(stored))
     }
+}
+
+/// Returns the key in `new` for a stored key of `old`. Fails if `new` has this key already.
+pub(super) fn moved_key(
+    cx: &ReadContext<'_>,
+    stored: &[u8],
+    old: Name,
+    new: Name,
+) -> Result<Vec<u8>> {
+    let moved = [&new.prefix(), &stored[old.0.len() + 1..]].concat();
+    if cx.store().get(&moved)?.is_some() {
+        let (old, new) = (old.0, new.0);
+        return Err(misuse(format!(
+            "{old} would overwrite data of {new}: first rename or delete that collection"
+        )));
+    }
+    Ok(moved)
 }
 
 /// Calls `each` with the stored keys and values of a collection, in as many steps as it takes.

@@ -123,6 +123,13 @@ version!(OnlyName(state_version = 2, collections(SIGNED_NOTES, IDS, MAILS)) REMI
     }
 });
 
+version!(Merging(state_version = 2, collections(CARDS, NUMBERS, MAILS)) REMINDERS {
+    #[migrate(from = 1)]
+    fn rename(cx: &mut Context<Self>) -> Result<()> {
+        cx.rename_collection("ids", "numbers")
+    }
+});
+
 fn filled() -> Sim<First> {
     let mut sim = Sim::native::<First>();
     sim.fill().unwrap();
@@ -202,6 +209,14 @@ fn sequences_jobs_and_timers_can_be_renamed() {
     assert!(sim.state().keys().all(|key| key.starts_with(b"letters\0") || key == b"numbers\0"));
     sim.advance(HOUR);
     assert_eq!(sim.logged().iter().filter(|(_, line)| line == "reminded").count(), 1);
+}
+
+#[test]
+fn rename_overwrites_nothing() {
+    let mut sim = filled().upgrade_to::<WithRank>(b"").unwrap();
+    sim.rank(0).unwrap();
+    let refusal = refusal::<_, Merging>(sim);
+    assert!(refusal.contains("ids would overwrite data of numbers"), "{refusal}");
 }
 
 #[test]
