@@ -8,6 +8,7 @@ type Member = [names: string[], type: StoredType];
 
 export type StoredType =
   | string
+  | { optional: StoredType }
   | { list: StoredType }
   | { map: [StoredType, StoredType] }
   | { tuple: StoredType[] }
@@ -53,7 +54,10 @@ function convert(schema: JsonSchema, depth: number): StoredType {
       if (!schema.properties) return { map: ["string", inner(schema.additionalProperties)] };
       const fields = Object.entries(schema.properties as Record<string, JsonSchema>);
       const names = (name: string, field: JsonSchema) => [name, ...((field["x-aliases"] ?? []) as string[])];
-      return { fields: fields.map(([name, field]) => [names(name, field), inner(field)]) };
+      // A field is absent only if its type has both `undefined` and `null`.
+      const type = (name: string, field: JsonSchema) =>
+        (schema.required as string[]).includes(name) ? inner(field) : { optional: inner(field) };
+      return { fields: fields.map(([name, field]) => [names(name, field), type(name, field)]) };
     }
     case "array":
       return Array.isArray(schema.prefixItems)

@@ -25,11 +25,22 @@ struct Ranked {
     rank: u32,
 }
 
+#[derive(Serialize, Deserialize)]
+struct Dated {
+    title: String,
+    #[serde(default)]
+    day: u32,
+    remark: Option<String>,
+}
+
 const CARDS: Map<u32, Card> = Map::new("cards");
 const TITLES: Map<u32, Title> = Map::new("cards");
 const RANKED: Map<u32, Ranked> = Map::new("cards");
+const DATED: Map<u32, Dated> = Map::new("cards");
 const SIGNED_CARDS: Map<i32, Card> = Map::new("cards");
 const SIGNED_NOTES: Map<i32, Card> = Map::new("notes");
+const TIMES: Map<u32, Timestamp> = Map::new("times");
+const ANY_TIMES: Map<u32, serde_json::Value> = Map::new("times");
 const IDS: Sequence = Sequence::new("ids");
 const NUMBERS: Sequence = Sequence::new("numbers");
 const ID_ITEM: Item<u64> = Item::new("ids");
@@ -130,6 +141,27 @@ version!(Merging(state_version = 2, collections(CARDS, NUMBERS, MAILS)) REMINDER
     }
 });
 
+version!(Forgetful(state_version = 2, collections(DATED, IDS, MAILS)) REMINDERS {
+    #[migrate(from = 1)]
+    fn convert(cx: &mut Context<Self>) -> Result<()> {
+        DATED.migrate(cx, |old: Title| Dated { title: old.title, day: 1, remark: None })
+    }
+});
+version!(Shortening(state_version = 2, collections(TITLES, IDS, MAILS)) REMINDERS {
+    #[migrate(from = 1)]
+    fn convert(cx: &mut Context<Self>) -> Result<()> {
+        TITLES.migrate(cx, |old: Title| Title { title: old.title.to_uppercase() })
+    }
+});
+version!(Reusing(collections(CARDS, IDS)) {});
+version!(Timed(collections(TIMES)) {
+    #[command]
+    fn stamp(cx: &mut Context<Self>) -> Result<()> {
+        TIMES.insert(cx, &1, &cx.time())
+    }
+});
+version!(Untimed(collections(ANY_TIMES)) {});
+
 fn filled() -> Sim<First> {
     let mut sim = Sim::native::<First>();
     sim.fill().unwrap();
@@ -217,6 +249,33 @@ fn rename_overwrites_nothing() {
     sim.rank(0).unwrap();
     let refusal = refusal::<_, Merging>(sim);
     assert!(refusal.contains("ids would overwrite data of numbers"), "{refusal}");
+}
+
+#[test]
+fn migration_that_forgets_a_field_is_refused() {
+    let expected =
+        ["cards.remark: the migration would erase the values of this field, at the key 12"];
+    assert_eq!(changes(&refusal::<_, Forgetful>(filled())), expected);
+    assert_eq!(changes(&refusal::<_, Shortening>(filled())), expected);
+}
+
+#[test]
+fn dropped_data_does_not_come_back_under_its_name() {
+    let expected = [
+        "ids: data that an earlier module has left here would come back",
+        "cards.remark: data that an earlier module has left here would come back, at the key 12",
+    ];
+    let dropped = || filled().upgrade_to::<Dropping>(b"").unwrap();
+    assert_eq!(changes(&refusal::<_, Reusing>(dropped())), expected);
+    dropped().upgrade_to::<First>(b"").unwrap();
+}
+
+#[test]
+fn timestamp_does_not_become_any_json() {
+    let mut sim = Sim::native::<Timed>();
+    sim.stamp().unwrap();
+    let expected = ["times: the type changes from timestamp to any JSON"];
+    assert_eq!(changes(&refusal::<_, Untimed>(sim)), expected);
 }
 
 #[test]

@@ -37,6 +37,12 @@ pub(crate) enum Cause {
     Field,
     /// It lacks a field or variant, and not all rows were searched for it.
     Unchecked,
+    /// Its migration has written a row without the value of this field.
+    Forgotten,
+    /// It reads data here that an earlier module has left, and that the active one ignores.
+    Leftover,
+    /// The library of 0.1.2 has stored `undefined` as `null`, and the new one tells them apart.
+    Undefined,
     /// It has this other field or variant at the same position.
     Moved(String),
     Kind {
@@ -71,7 +77,8 @@ impl Cause {
 
     /// Returns true if the list `dropped` of a module can allow this.
     pub(crate) fn is_drop(&self) -> bool {
-        matches!(self, Self::Collection | Self::Timers | Self::Field | Self::Unchecked)
+        use Cause::{Collection, Field, Forgotten, Timers, Unchecked};
+        matches!(self, Collection | Timers | Field | Forgotten | Unchecked)
     }
 
     fn text(&self) -> String {
@@ -82,6 +89,9 @@ impl Cause {
             Self::Unchecked => {
                 "the new module lacks this, and not all rows were searched for it".into()
             }
+            Self::Forgotten => "the migration would erase the values of this field".into(),
+            Self::Leftover => "data that an earlier module has left here would come back".into(),
+            Self::Undefined => "a stored undefined would be read as null".into(),
             Self::Moved(other) => format!("the stored bytes would be read as {other}"),
             Self::Kind { was, is } => format!("the kind changes from {was} to {is}"),
             Self::Key { was, is } | Self::TimerKey { was, is } => {
@@ -125,6 +135,11 @@ impl Finding {
             (Cause::Field | Cause::Unchecked, Some((alias, _, drop))) => {
                 format!("to rename it, give the new field {alias}. To give it up, add {drop}")
             }
+            (Cause::Forgotten, Some((.., drop))) => {
+                format!("read it with the old type, and keep it. To give it up, add {drop}")
+            }
+            (Cause::Leftover, _) => "use another name, or delete this data in a migration".into(),
+            (Cause::Undefined, _) => "if null is wrong there, replace it in a migration".into(),
             (Cause::Moved(_), Some((alias, ..))) => {
                 format!(
                     "keep the order, and rename with {alias}; or convert the values in a migration"
@@ -136,7 +151,10 @@ impl Finding {
             (Cause::Kind { .. } | Cause::Key { .. }, _) => {
                 "use a new name, and move the data there in a migration".into()
             }
-            _ => "keep the type and its defaults, or convert the values in a migration".into(),
+            _ => {
+                "keep the type with its defaults and aliases, or convert the values in a migration"
+                    .into()
+            }
         };
         let row = row.as_ref().filter(|row| !row.is_empty());
         let row = row.map(|row| format!(", at the key {row}")).unwrap_or_default();

@@ -3,7 +3,8 @@
 //!
 //! Both modules describe what they store. Their collections, keys and `types` show a changed meaning, however
 //! large the data is. Then both decode the `rows` and encode them again. That shows whether a removed field has
-//! values, and covers what a module cannot describe. Entries that a migration has written have the new types.
+//! values, and covers what a module cannot describe. Entries that a migration has written have the new types, so
+//! they are only searched for fields that it has forgotten.
 //!
 //! This crate is internal: its API may change in any release.
 
@@ -15,6 +16,7 @@ mod types;
 mod values;
 mod version;
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use quorate_core::module::{ModuleHash, ModuleLimits, Modules};
@@ -73,10 +75,10 @@ impl Upgrade<'_> {
             Some(migration) => Some(migration.next),
             None => query::active_module(self.after)?,
         };
-        let is_migrated =
-            next.is_some_and(|it| it.manifest.state_version != active.manifest.state_version);
+        let direction =
+            next.map(|it| it.manifest.state_version.cmp(&active.manifest.state_version));
         // Without a migration, the writes are those of a module that has read the data with its own types.
-        let upgrade = if is_migrated {
+        let upgrade = if direction.is_some_and(Ordering::is_ne) {
             *self
         } else {
             Upgrade { after: self.before, is_written: &|_| false, ..*self }
@@ -90,8 +92,16 @@ impl Upgrade<'_> {
             (true, true) => {}
         }
         let history = stored_modules::activations(self.before)?;
-        let is_rollback = history.iter().any(|(_, activation)| activation.hash == self.new);
-        Pair { upgrade: &upgrade, old: &old, new: &new, is_rollback }.compare()
+        let activations = |hash| history.iter().filter(|(_, it)| it.hash == hash).count();
+        let pair = Pair {
+            upgrade: &upgrade,
+            old: &old,
+            new: &new,
+            is_rollback: activations(self.new) > 0,
+            follows_rollback: activations(active.hash) > 1,
+            migrates_up: direction.is_some_and(Ordering::is_gt),
+        };
+        pair.compare()
     }
 
     /// Lists the collections with data that a module without a description knows.
@@ -132,6 +142,9 @@ struct Pair<'a> {
     old: &'a Version<'a>,
     new: &'a Version<'a>,
     is_rollback: bool,
+    /// The active module came back by a rollback, which left the data of its successor.
+    follows_rollback: bool,
+    migrates_up: bool,
 }
 
 impl Pair<'_> {
@@ -139,7 +152,7 @@ impl Pair<'_> {
         let mut found = self.removed()?;
         let mut unsettled = Vec::new();
         for new in &self.new.description.collections {
-            let old = self.old.description.find(&new.name, new.is_timers());
+            let old = self.source_of(new)?;
             let (suspects, changed): (Vec<_>, Vec<_>) = self
                 .compare_types(old, new)?
                 .into_iter()
@@ -167,7 +180,9 @@ impl Pair<'_> {
         let mut places = BTreeSet::new();
         found.retain(|finding| !self.is_dropped(finding) && places.insert(finding.place.clone()));
         let explain = |it: &Finding| it.explain(&self.new.description.language, self.is_rollback);
-        let mut warnings = Vec::new();
+        let is_expected = |it: &mut Finding| it.cause == Cause::Leftover && self.follows_rollback;
+        let expected = found.extract_if(.., is_expected).map(|it| explain(&it).to_string());
+        let mut warnings: Vec<_> = expected.collect();
         if !unfinished.is_empty() {
             let names = unfinished.join(", ");
             warnings.push(format!("only some rows were searched for lost values in: {names}"));
@@ -222,10 +237,19 @@ impl Pair<'_> {
         if !self.old.is_described || !self.new.is_described {
             return Ok(Vec::new());
         }
-        let old = match old {
-            Some(old) if entries::first(before, &old.prefix())?.is_some() => old,
-            _ => return self.compare_renamed(new),
+        let Some(old) = old else {
+            let is_own = !self.is_rollback && !new.is_derived() && !new.is_timers();
+            let leftover = if is_own { kept(new.prefix())? } else { None };
+            return Ok(Vec::from_iter(leftover.map(|_| Cause::Leftover.at(&new.name))));
         };
+        if entries::first(before, &old.prefix())?.is_none() {
+            return Ok(Vec::new());
+        }
+        if old.name != new.name {
+            let row = first_row(after, new)?.unwrap_or_default();
+            let key = self.compare_key(old, new, &row.0)?;
+            return Ok(key.into_iter().chain(compare_value(old, new)).collect());
+        }
         // The preparation of an index has removed the entries that it found under its name.
         if old.kind != new.kind && (new.kind == "index" || kept(new.prefix())?.is_some()) {
             let cause = Cause::Kind { was: old.kind.clone(), is: new.kind.clone() };
@@ -247,25 +271,23 @@ impl Pair<'_> {
         Ok(found)
     }
 
-    /// Compares `new` with the collection whose entries a migration has moved there unchanged, if any.
-    fn compare_renamed(&self, new: &Collection) -> Result<Vec<Finding>, Fault> {
+    /// Returns the collection of the active module that has the data of `new`: the one of the same name, or the one
+    /// whose entries a migration has moved there unchanged.
+    fn source_of(&self, new: &Collection) -> Result<Option<&Collection>, Fault> {
         let Upgrade { before, after, .. } = *self.upgrade;
-        let first_row = |state, of: &Collection| {
-            let prefix = of.rows_prefix();
-            let first = entries::first(state, &prefix)?;
-            Ok::<_, Fault>(first.map(|(key, value)| (key[prefix.len()..].to_vec(), value)))
-        };
-        let Some(row) = first_row(after, new)?.filter(|_| !new.is_derived()) else {
-            return Ok(Vec::new());
-        };
+        let namesake = self.old.description.find(&new.name, new.is_timers());
+        let may_be_renamed = self.old.is_described && self.new.is_described && !new.is_derived();
+        let row = first_row(after, new)?.filter(|_| may_be_renamed);
+        if row.is_none() || entries::first(before, &new.prefix())?.is_some() {
+            return Ok(namesake);
+        }
         let mut sources = Vec::new();
         for old in self.old.description.collections.iter().filter(|old| old.kind == new.kind) {
-            if first_row(before, old)?.as_ref() == Some(&row) && first_row(after, old)?.is_none() {
+            if first_row(before, old)? == row && first_row(after, old)?.is_none() {
                 sources.push(old);
             }
         }
-        let [old] = sources[..] else { return Ok(Vec::new()) };
-        Ok(self.compare_key(old, new, &row.0)?.into_iter().chain(compare_value(old, new)).collect())
+        Ok(if let [old] = sources[..] { Some(old) } else { namesake })
     }
 
     fn compare_key(
@@ -285,6 +307,13 @@ impl Pair<'_> {
             if new.is_timers() { Cause::TimerKey { was, is } } else { Cause::Key { was, is } };
         Ok(Some(Finding { row, ..cause.at(&new.name) }))
     }
+}
+
+/// Returns the first row of a collection, with its key after the prefix.
+fn first_row(state: &dyn StateView, of: &Collection) -> Result<Option<(Vec<u8>, Vec<u8>)>, Fault> {
+    let prefix = of.rows_prefix();
+    let first = entries::first(state, &prefix)?;
+    Ok(first.map(|(key, value)| (key[prefix.len()..].to_vec(), value.to_vec())))
 }
 
 fn compare_value(old: &Collection, new: &Collection) -> Vec<Finding> {

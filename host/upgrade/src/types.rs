@@ -63,6 +63,11 @@ fn summary(of: &Type) -> String {
 fn by_name(old: &Type, new: &[&Type], place: &str, found: &mut Vec<Finding>) {
     let new: Vec<&Type> = new.iter().flat_map(|it| alternatives(it)).collect();
     if new.iter().any(|it| it.is("any")) {
+        old.walk(place, &mut |place, part| {
+            if LOOKALIKES.iter().any(|(special, _)| part.is(special) && !new.contains(&part)) {
+                found.push(Cause::Meaning { was: summary(part), is: "any JSON".into() }.at(place));
+            }
+        });
         return;
     }
     for old in alternatives(old) {

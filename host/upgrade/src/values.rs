@@ -17,6 +17,10 @@ pub(crate) struct ValueComparison<'a> {
     maps: BTreeSet<String>,
     /// Places that the new type has. Empty if it has a union, where a place may belong to another variant.
     known: BTreeSet<String>,
+    /// Places that the old type has.
+    known_before: BTreeSet<String>,
+    /// Places of the new type that are optional.
+    optional: BTreeSet<String>,
     /// The names of each variant of the new type that has aliases, with the place of its enum.
     aliases: Vec<(String, &'a [String])>,
 }
@@ -31,9 +35,13 @@ impl<'a> ValueComparison<'a> {
                 }
             });
         }
+        old.walk(collection, &mut |place, _| drop(this.known_before.insert(place.to_owned())));
         let mut has_union = false;
         new.walk(collection, &mut |place, part| {
             this.known.insert(place.to_owned());
+            if let Type::Optional(_) = part {
+                this.optional.insert(place.to_owned());
+            }
             has_union |= matches!(part, Type::Union(_));
             if let Type::Variants(variants) = part {
                 let renamed = variants.iter().filter(|(names, _)| names.len() > 1);
@@ -73,6 +81,81 @@ impl<'a> ValueComparison<'a> {
         vec![Cause::Value { was: shown(was), is: shown(is) }.at(place)]
     }
 
+    /// Returns the fields that `stored` has and `is` reads, although the old type and so `was` lack them.
+    pub(crate) fn leftovers(&self, [stored, was, is]: [&Value; 3], place: &str) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for (at, stored) in stored.as_array().into_iter().flatten().enumerate() {
+            found.extend(self.leftovers([stored, &was[at], &is[at]], place));
+        }
+        for (name, stored) in stored.as_object().into_iter().flatten() {
+            let (inside, was, is) = (self.inside(place, name), &was[name], &is[name]);
+            if !was.is_null() {
+                found.extend(self.leftovers([stored, was, is], &inside));
+            } else if !is_empty(stored) && !is_empty(is) && !self.known_before.contains(&inside) {
+                found.push(Cause::Leftover.at(&inside));
+            }
+        }
+        found
+    }
+
+    /// Returns the fields of `was` whose values a migration has not carried into `is`. A field counts as
+    /// carried if another one has gained its value, or if there is a new field for each one that is gone.
+    pub(crate) fn forgotten(
+        &self,
+        was: &Value,
+        is: &Value,
+        place: &str,
+        is_dropped: &dyn Fn(&Finding) -> bool,
+    ) -> Vec<Finding> {
+        let inner = |was, is, place: &str| self.forgotten(was, is, place, is_dropped);
+        let (fields, others) = match (was, is) {
+            (Value::Object(was), Value::Object(is)) => (was, is),
+            (Value::Array(was), Value::Array(is)) if was.len() == is.len() => {
+                return was.iter().zip(is).flat_map(|(was, is)| inner(was, is, place)).collect();
+            }
+            _ => return Vec::new(),
+        };
+        let changed =
+            others.iter().filter(|(name, value)| was[name.as_str()] != **value && !is_empty(value));
+        let (mut found, mut gone, mut receivers) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (name, value) in fields.iter().filter(|(_, value)| !is_empty(value)) {
+            let inside = self.inside(place, name);
+            if !is[name].is_null() || self.maps.contains(place) {
+                found.extend(inner(value, &is[name], &inside));
+            } else if let Some((name, _)) = changed.clone().find(|(_, it)| contains(it, value)) {
+                receivers.insert(name);
+            } else if others.contains_key(name) {
+                found.push(Cause::Forgotten.at(&inside));
+            } else if !is_zero(value) {
+                gone.extend(Some(Cause::Forgotten.at(&inside)).filter(|it| !is_dropped(it)));
+            }
+        }
+        let new =
+            changed.filter(|(name, _)| !fields.contains_key(*name) && !receivers.contains(name));
+        if gone.len() > new.count() {
+            found.extend(gone);
+        }
+        found
+    }
+
+    pub(crate) fn has_optional_fields(&self) -> bool {
+        !self.optional.is_empty()
+    }
+
+    /// Returns the optional fields of the new type in which `stored` has null.
+    pub(crate) fn undefined(&self, stored: &Value, place: &str) -> Vec<Finding> {
+        let items = stored.as_array().into_iter().flatten();
+        let mut found: Vec<_> = items.flat_map(|item| self.undefined(item, place)).collect();
+        for (name, field) in stored.as_object().into_iter().flatten() {
+            let inside = self.inside(place, name);
+            if field.is_null() && self.optional.contains(&inside) {
+                found.push(Cause::Undefined.at(&inside));
+            }
+            found.extend(self.undefined(field, &inside));
+        }
+        found
+    }
+
     fn fields(
         &self,
         was: &Map<String, Value>,
@@ -107,6 +190,17 @@ pub(crate) fn is_empty(value: &Value) -> bool {
     value.is_null()
         || value.as_array().is_some_and(Vec::is_empty)
         || value.as_object().is_some_and(Map::is_empty)
+}
+
+/// Returns true if `part` is in `whole`, at any depth, or as a part of a string.
+fn contains(whole: &Value, part: &Value) -> bool {
+    match (whole, part) {
+        _ if whole == part => true,
+        (Value::String(whole), Value::String(part)) => whole.contains(part),
+        (Value::Array(items), _) => items.iter().any(|item| contains(item, part)),
+        (Value::Object(fields), _) => fields.values().any(|field| contains(field, part)),
+        _ => false,
+    }
 }
 
 fn is_zero(value: &Value) -> bool {
