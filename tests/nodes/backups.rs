@@ -272,7 +272,7 @@ async fn copier_without_options_keeps_the_retention_and_the_key_of_the_archive()
     let (cluster, mut backup) = start().await;
     let (recipient, keys) = key_pair();
     backup.policy.keep = Some(Duration::from_secs(365 * 24 * 3600));
-    backup.policy.recipients = vec![recipient];
+    backup.policy.recipients = vec![recipient.clone()];
     let old = call_and_copy(&cluster, &backup).await;
     (backup.policy.keep, backup.policy.recipients) = (None, Vec::new());
     for _ in 0..3 {
@@ -283,9 +283,18 @@ async fn copier_without_options_keeps_the_retention_and_the_key_of_the_archive()
     backup.keys = keys;
     backup.check(&cluster, old).await;
 
-    // Without a record, the retention may have been any.
+    // A shorter retention by mistake deletes nothing.
+    backup.policy.keep = Some(Duration::from_secs(3600));
+    backup.copy(&cluster, 30).await;
+    backup.check(&cluster, old).await;
+    backup.policy.keep = None;
+
+    // Without a record, the key is unknown, and the retention may have been any.
     backup.store.objects.borrow_mut().remove("record");
     assert!(matches!(backup.verify(false).await, Err(Error::Damaged { .. })));
+    backup.copy(&cluster, 10).await;
+    assert!(backup.status.borrow().last_failure.as_ref().unwrap().1.contains("--encrypt-to"));
+    backup.policy.recipients = vec![recipient];
     backup.copy(&cluster, 10).await;
     backup.check(&cluster, old).await;
 
@@ -293,6 +302,18 @@ async fn copier_without_options_keeps_the_retention_and_the_key_of_the_archive()
     backup.copy(&cluster, 10).await;
     assert!(matches!(backup.extract(old).await, Err(Error::Incomplete(_))));
     backup.verify(true).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn shorter_retention_applies_once_its_process_has_run_for_long() {
+    let (cluster, mut backup) = start().await;
+    call_and_copy(&cluster, &backup).await;
+    backup.policy.keep = Some(Duration::from_secs(60));
+    backup.policy.review_interval = Duration::from_millis(100);
+    for (seconds, keep) in [(10, 3600), (20, 60)] {
+        backup.copy(&cluster, seconds).await;
+        assert_eq!(backup.reader().await.current().unwrap().keep().unwrap().as_secs(), keep);
+    }
 }
 
 #[tokio::test(start_paused = true)]

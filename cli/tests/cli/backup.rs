@@ -188,9 +188,7 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
 fn default_of_keep_leaves_a_recorded_retention() {
     let folder = tempfile::tempdir().unwrap();
     let (dev, archive) = (start_tally(folder.path()), folder.path().join("archive"));
-    for (options, days) in
-        [(&["--keep", "365d"][..], 365.0), (&[], 365.0), (&["--keep", "30d"], 30.0)]
-    {
+    for (options, days) in [(&["--keep", "2d"][..], 2.0), (&[], 2.0), (&["--keep", "90d"], 90.0)] {
         let mut run = Command::new(QUORATE);
         run.args(["backup", "run", "--to"]).arg(&archive).args(options);
         let run = Run::spawn(run, &dev.endpoint);

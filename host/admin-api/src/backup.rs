@@ -15,6 +15,9 @@ pub struct BackupReport {
     pub restorable: Option<RestorableTimes>,
     /// A loss in the archive, or a failure of the command.
     pub problem: Option<String>,
+    /// The parts that a verification has not checked, such as "a replay".
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

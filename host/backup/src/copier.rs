@@ -89,6 +89,8 @@ pub struct CopyStatus {
     /// Time of the oldest state in any timeline.
     pub oldest_us: Option<u64>,
     pub keep: Option<Duration>,
+    /// The time up to which the stored record shows that no command is missing.
+    pub recorded_complete_us: u64,
     /// The losses that nobody has accepted.
     pub losses: Vec<Loss>,
     pub failures: u64,

@@ -116,6 +116,10 @@ impl Frame {
         Self { last, coding: Coding::Plain, content_bytes: bytes.len() as u32, bytes }
     }
 
+    pub(crate) fn is_encrypted(&self) -> bool {
+        self.coding == Coding::Age
+    }
+
     /// Compresses the frame, and encrypts it if there are recipients. Leaves out what is done already.
     pub(crate) fn seal(mut self, recipients: &[Recipient]) -> io::Result<Self> {
         if self.coding == Coding::Plain {

@@ -78,7 +78,10 @@ impl<'a> Reader<'a> {
         let (since_us, _) = self.contents.period(current);
         let mut others = begun.iter().filter(|other| other.cluster != current.cluster);
         if others.any(|other| self.contents.period(*other).1 > since_us) {
-            let text = format!("the archive has several clusters at once: {}", names(&begun));
+            let mut text = format!("the archive has several clusters at once: {}", names(&begun));
+            if let Some(damage) = &self.contents.record_damage {
+                text += &format!("; their order is unknown ({damage})");
+            }
             return Err(Error::Ambiguous(text));
         }
         Ok(self.archive(current))

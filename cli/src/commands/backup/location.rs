@@ -45,6 +45,9 @@ impl ArchiveArgs {
     /// Lists the timelines that `--cluster` selects. There is at least one.
     pub(super) async fn reader<'a>(&self, store: &'a dyn Store) -> Result<Reader<'a>> {
         let keys = self.key_file.as_deref().filter(|file| !file.is_empty()).map(|file| {
+            if file.starts_with("AGE-SECRET-KEY-") {
+                return Err(CliError::input("--key needs the name of a file, and not the key"));
+            }
             let keys = Keys::parse(&read_text(Path::new(file), KEY_FILE_BYTES_MAX)?);
             keys.ok_or_else(|| {
                 CliError::input(format!("{file} is not a private key of age-keygen"))

@@ -28,6 +28,7 @@ const FAILURE_TIME: Duration = Duration::from_secs(60);
 pub(super) struct Finding {
     pub(super) restorable: Option<(TimelineId, u64, u64)>,
     pub(super) problem: Option<String>,
+    pub(super) left_out: Vec<String>,
 }
 
 /// Sends a report to all nodes. Ignores failures: nodes of 0.1.2 refuse it, and the status shows if one is missing.
@@ -48,6 +49,7 @@ pub(super) async fn send(
             .restorable
             .map(|(_, from, to)| RestorableTimes { from: show(from), to: show(to) }),
         problem: finding.problem.map(|text| text.split_whitespace().collect::<Vec<_>>().join(" ")),
+        left_out: finding.left_out,
     };
     let deadline = Instant::now() + REQUEST_TIME;
     let nodes = survey.nodes.iter().filter(|node| node.status.is_ok());
@@ -75,9 +77,8 @@ pub(super) async fn follow(
 
 fn finding_of(status: &CopyStatus, driver: &Driver) -> Finding {
     let age = status.newest.map(|newest| newest.age(driver));
-    let restorable = status.newest.zip(age).map(|(newest, age)| {
-        let complete_us = driver.wall_us().saturating_sub(age.as_micros() as u64);
-        (newest.timeline, newest.from_us, newest.time_us.max(complete_us))
+    let restorable = status.newest.map(|newest| {
+        (newest.timeline, newest.from_us, newest.time_us.max(status.recorded_complete_us))
     });
     let is_behind = age.is_none_or(|age| age > AGE_MAX);
     let failure =
@@ -85,5 +86,5 @@ fn finding_of(status: &CopyStatus, driver: &Driver) -> Finding {
     let problem = (status.losses.first().map(ToString::to_string))
         .or_else(|| failure.map(|(_, text)| text.clone()))
         .or_else(|| is_behind.then(|| "the archive lacks recent commands".to_owned()));
-    Finding { restorable, problem }
+    Finding { restorable, problem, left_out: Vec::new() }
 }

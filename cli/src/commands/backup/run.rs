@@ -54,7 +54,7 @@ pub(crate) struct BackupRunArgs {
     /// Encrypt to this public key from age-keygen; can be repeated. By default as the archive has
     /// recorded it
     #[arg(long, value_name = "KEY")]
-    encrypt_to: Vec<Recipient>,
+    encrypt_to: Vec<String>,
     /// Copy only the cluster whose id begins like this, even if it began empty
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     cluster: Option<String>,
@@ -114,7 +114,12 @@ fn parse_cluster(text: &str) -> Result<String, &'static str> {
 pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
     let mut signals = Signals::new()?;
     identity::check_operator()?;
-    if args.encrypt_to.windows(2).any(|pair| discriminant(&pair[0]) != discriminant(&pair[1])) {
+    // The parser of arguments would repeat a private key in its error.
+    let recipients = args.encrypt_to.iter().map(|key| key.parse::<Recipient>());
+    let recipients: Vec<_> = recipients
+        .collect::<Result<_, _>>()
+        .map_err(|why| CliError::input(format!("--encrypt-to: {why}")))?;
+    if recipients.windows(2).any(|pair| discriminant(&pair[0]) != discriminant(&pair[1])) {
         return Err(CliError::input("--encrypt-to cannot mix post-quantum keys with others"));
     }
     let store = location::open(&args.to, Directory::create)?;
@@ -129,7 +134,7 @@ pub(crate) async fn run(args: &BackupRunArgs, options: &GlobalArgs) -> Result {
         keep: args.keep.0,
         snapshots_max: usize::MAX,
         log_bytes_max: LOG_BYTES_PER_SNAPSHOT,
-        recipients: args.encrypt_to.clone(),
+        recipients,
         cluster: args.cluster.clone(),
     };
     let nodes = Nodes::new(options.clone());

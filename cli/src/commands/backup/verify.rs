@@ -73,7 +73,9 @@ pub(crate) async fn run(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result
         // An old timeline may have the id of the present cluster.
         let problem =
             result.as_ref().map_or_else(|it| Some(it.message()), |it| it.1.unchecked.clone());
-        let finding = Finding { restorable, problem };
+        let left_out = [(!args.all, "older snapshots"), (args.no_replay, "a replay")];
+        let left_out = left_out.iter().filter(|it| it.0).map(|it| it.1.to_owned()).collect();
+        let finding = Finding { restorable, problem, left_out };
         report::send(BackupReportKind::Verification, location, finding, options).await;
     }
     print_result(&result?.1, VerifyOutput::text, options)

@@ -24,6 +24,8 @@ use crate::tip::Tip;
 
 const HOUR_US: u64 = 3_600_000_000;
 const DEFAULT_KEEP_US: u64 = 30 * 24 * HOUR_US;
+/// A process shortens the retention only after this many reviews, which are a day. So a mistake can be undone.
+const REVIEWS_BEFORE_SHORTENING: u32 = 144;
 
 pub(super) struct Ledger<'a> {
     pub(super) copier: &'a Copier<'a>,
@@ -36,6 +38,9 @@ pub(super) struct Ledger<'a> {
     damaged: RefCell<BTreeSet<String>>,
     /// The entry before which this process has let a timeline expire. `None` stands for all of it.
     expired: RefCell<BTreeMap<TimelineId, Option<u64>>>,
+    /// The record was missing or damaged, and with it the settings of the archive.
+    lacked_record: Cell<bool>,
+    started_at: Instant,
     /// When the record's clock was last advanced.
     ticked_at: Cell<Instant>,
     pub(super) listed_at: Cell<Instant>,
@@ -53,6 +58,8 @@ impl<'a> Ledger<'a> {
             journal: RefCell::default(),
             damaged: RefCell::default(),
             expired: RefCell::default(),
+            lacked_record: Cell::default(),
+            started_at: now.get(),
             ticked_at: now.clone(),
             listed_at: now,
             turn: Mutex::default(),
@@ -93,6 +100,7 @@ impl<'a> Ledger<'a> {
         listed.catalogs.values_mut().for_each(Catalog::find_broken);
         if let Some(error) = listed.record_damage.take() {
             self.copier.note_failure(&error);
+            self.lacked_record.set(true);
         }
         self.tick();
         self.merge_into(&mut listed.record);
@@ -111,7 +119,11 @@ impl<'a> Ledger<'a> {
         };
         self.tick();
         self.merge_into(&mut record);
-        record::save(self.copier.store, RECORD, &record).await
+        record::save(self.copier.store, RECORD, &record).await?;
+        let own = self.own.get().and_then(|(own, _)| record.timelines.get(&own));
+        let complete_us = own.map_or(0, |promise| promise.complete_us);
+        self.copier.status.send_modify(|status| status.recorded_complete_us = complete_us);
+        Ok(())
     }
 
     /// Adds to a stored record what this process knows, and what it has decided.
@@ -132,7 +144,13 @@ impl<'a> Ledger<'a> {
         }
         if let Some((own, _)) = self.own.get() {
             let promise = record.timelines.entry(own).or_default();
-            promise.keep_us = policy.keep.map(microseconds).or(promise.keep_us);
+            let delay = policy.review_interval * REVIEWS_BEFORE_SHORTENING;
+            let wanted = policy.keep.map(microseconds);
+            promise.keep_us = if self.copier.since(self.started_at) < delay {
+                wanted.max(promise.keep_us)
+            } else {
+                wanted.or(promise.keep_us)
+            };
             if !policy.recipients.is_empty() {
                 promise.recipients = policy.recipients.iter().map(Recipient::to_string).collect();
             }
@@ -153,6 +171,7 @@ impl<'a> Ledger<'a> {
     pub(super) async fn enter(&self, timeline: TimelineId) -> Result<()> {
         let before = self.earliest_sign().map(|(before, _)| before);
         let mut record = self.contents().record.clone();
+        let is_recorded = !record.timelines.is_empty() || self.lacked_record.get();
         let promise = record.timelines.entry(timeline).or_default();
         if let Some(before) = before.filter(|_| !self.contents().has_begun(timeline)) {
             let before = self.contents().promise(before).clone();
@@ -164,19 +183,46 @@ impl<'a> Ledger<'a> {
         match (self.copier.policy.keep, promise.keep_us.map(Duration::from_micros)) {
             (Some(new), Some(old)) if new < old => {
                 let old = show_duration(old);
-                tracing::warn!("--keep shortens the retention of the archive, which was {old}");
+                tracing::warn!(
+                    "once this process has run for a day, --keep shortens the retention of {old}"
+                );
             }
-            (None, None) if self.exceeds_default(timeline) => tracing::warn!(
-                "the archive has more than 30 days, and no recorded retention; only --keep deletes from it"
-            ),
+            (None, None) if is_recorded || self.exceeds_default(timeline) => {
+                tracing::warn!(
+                    "the archive has no recorded retention; only --keep deletes from it"
+                );
+            }
             (None, None) => promise.keep_us = Some(DEFAULT_KEEP_US),
             _ => {}
         }
+        self.check_recipients(&promise.recipients).await?;
         self.own.set(Some((timeline, false)));
         self.merge_into(&mut record);
         self.contents.borrow_mut().record = record;
         self.publish();
         self.save().await
+    }
+
+    /// Warns if a recorded key is replaced. Refuses to continue an encrypted archive without any key.
+    async fn check_recipients(&self, recorded: &[String]) -> Result<()> {
+        let given: Vec<_> =
+            self.copier.policy.recipients.iter().map(Recipient::to_string).collect();
+        for key in recorded.iter().filter(|key| !given.is_empty() && !given.contains(key)) {
+            tracing::warn!("--encrypt-to lacks {key}, whose private key cannot read new objects");
+        }
+        let is_unknown = self.lacked_record.get() && recorded.is_empty() && given.is_empty();
+        let Some((last, _)) = self.earliest_sign().filter(|_| is_unknown) else { return Ok(()) };
+        let snapshot = self.contents().catalog(last).snapshots.last().copied();
+        let segment = self.contents().catalog(last).segments.keys().next_back().copied();
+        let names = segment.map(Name::Segment).into_iter();
+        for name in names.chain(snapshot.map(|it| Name::Part(it.upload, 0))) {
+            let object = self.read(last, name).await?.unwrap_or_default();
+            if object.frames.iter().any(Frame::is_encrypted) {
+                let text = "the archive is encrypted, and has lost the record of its key: pass --encrypt-to";
+                return Err(Error::Locked(text.to_owned()));
+            }
+        }
+        Ok(())
     }
 
     /// Returns true if the timeline has snapshots that the default retention would have deleted.

@@ -160,6 +160,9 @@ async fn status_has_the_newest_report_of_each_archive_and_kind() {
         assert_eq!(send(kind, archive, problem).await, "204 No Content");
     }
     assert_eq!(send("guess", "/a", "5").await, "400 Bad Request");
+    let weaker =
+        r#"{"kind":"verification","archive":"/a","cluster-id":"ab","left-out":["a replay"]}"#;
+    assert_eq!(post(&server, "/v1/backup", weaker).await.0, "204 No Content");
     assert_eq!(reports().await, ["2", "3", "4"]);
     for archive in 0..20 {
         send("copy", &format!("/{archive}"), &"ä".repeat(600)).await;

@@ -23,7 +23,16 @@ pub(super) struct BackupReports(Mutex<Vec<(BackupReport, Instant)>>);
 impl BackupReports {
     fn add(&self, report: BackupReport, now: Instant) {
         let mut reports = self.0.lock();
-        reports.retain(|(old, _)| (old.kind, &old.archive) != (report.kind, &report.archive));
+        let is_same =
+            |old: &BackupReport| (old.kind, &old.archive) == (report.kind, &report.archive);
+        // A verification that checks less does not show that a problem is gone.
+        let checks_less =
+            |old: &BackupReport| report.left_out.iter().any(|it| !old.left_out.contains(it));
+        if reports.iter().any(|(old, _)| is_same(old) && old.problem.is_some() && checks_less(old))
+        {
+            return;
+        }
+        reports.retain(|(old, _)| !is_same(old));
         if reports.len() == REPORTS_MAX {
             reports.remove(0);
         }
@@ -46,9 +55,10 @@ pub(super) async fn receive(
     if report.kind == BackupReportKind::Unknown {
         return Err(HttpError::invalid("`kind` must be `copy` or `verification`"));
     }
-    let BackupReport { archive, cluster_id, restorable, problem, .. } = &mut report;
+    let BackupReport { archive, cluster_id, restorable, problem, left_out, .. } = &mut report;
+    left_out.truncate(REPORTS_MAX);
     let times = restorable.iter_mut().flat_map(|times| [&mut times.from, &mut times.to]);
-    for text in [archive, cluster_id].into_iter().chain(problem).chain(times) {
+    for text in [archive, cluster_id].into_iter().chain(problem).chain(left_out).chain(times) {
         *text = text.chars().take(TEXT_CHARS_MAX).collect();
     }
     admin.backup_reports.add(report, admin.driver.now());

@@ -135,7 +135,10 @@ impl JudgedReport {
         let ReceivedBackupReport { report, age_seconds } = &self.received;
         let (age, cluster) = (age(*age_seconds), &report.cluster_id);
         match self.state {
-            ReportState::Ok => format!("verified {age} ago"),
+            ReportState::Ok if report.left_out.is_empty() => format!("verified {age} ago"),
+            ReportState::Ok => {
+                format!("verified {age} ago, without {}", report.left_out.join(" and "))
+            }
             ReportState::Old => format!("OLD VERIFICATION of {age} ago"),
             ReportState::Problem => format!("VERIFICATION FAILED {age} ago: {}", self.problem()),
             ReportState::OtherCluster => {
