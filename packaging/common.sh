@@ -55,9 +55,9 @@ add_licenses() {
     "$sources/packaging/notices" > "$1/third-party-notices"
 }
 
-# add_manual DIRECTORY: hints of the program name its pages as docs/NAME.md.
+# add_manual DIRECTORY: hints of the program name its pages by their paths in the repository.
 add_manual() {
-    (cd "$sources" && find README.md ARCHITECTURE.md CHANGELOG.md docs -name '*.md' -o -name '*.png' &&
+    (cd "$sources" && find ./*.md docs tools/bench/README.md -type f ! -name book.toml &&
         ls packaging/*.service packaging/*.timer packaging/prometheus/alerts.yml) | while read -r file; do
         install -D -m 644 "$sources/$file" "$1/$file"
     done

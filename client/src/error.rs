@@ -97,7 +97,7 @@ pub enum CallRejection {
     /// The module trapped or exceeded a limit.
     #[error("the module trapped, code {code}")]
     Trapped {
-        /// Trap code, as listed in docs/module-abi.md.
+        /// Trap code, as listed in docs/internals/module-abi.md.
         code: u8,
     },
     /// The request id was already used with another payload. Two processes share the session.

@@ -1,4 +1,4 @@
-// The functions that the runtime gives to the library. They follow docs/module-abi.md.
+// The functions that the runtime gives to the library. They follow docs/internals/module-abi.md.
 
 /**
  * A string with one character, 0 to 255, for each byte. QuickJS stores it as bytes, so `+`, `slice`,

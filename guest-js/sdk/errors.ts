@@ -62,7 +62,7 @@ export class NamedRefusal<F> extends Refusal {
     this.#json = json;
   }
 
-  /** Returns the JSON for a client (docs/module-abi.md, "Outcome"). */
+  /** Returns the JSON for a client (docs/internals/module-abi.md, "Outcome"). */
   payload(): unknown {
     return { error: this.name, message: this.message.toWellFormed(), fields: this.#json };
   }

@@ -1,4 +1,4 @@
-// The exports of a module: decodes the input, calls the module, and encodes the outcome (docs/module-abi.md).
+// The exports of a module: decodes the input, calls the module, and encodes the outcome (docs/internals/module-abi.md).
 
 import { toText, toUuid } from "./bytes.ts";
 import type { Calls } from "./calls.ts";

@@ -1,4 +1,4 @@
-// The library for Quorate modules. The manual is docs/typescript.md in the repository of Quorate.
+// The library for Quorate modules. The manual is docs/start/typescript.md in the repository of Quorate.
 
 export { byteLength } from "./bytes.ts";
 export type { Context, ReadContext, User } from "./context.ts";

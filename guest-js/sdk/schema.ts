@@ -1,4 +1,4 @@
-// The schema of a module (docs/module-abi.md, "Schema").
+// The schema of a module (docs/internals/module-abi.md, "Schema").
 
 import type { Calls, NamedFunction } from "./calls.ts";
 import { registry } from "./registry.ts";

@@ -1,4 +1,4 @@
-// Follows docs/typescript.md. A block of code goes into the file that its first line names.
+// Follows docs/start/typescript.md. A block of code goes into the file that its first line names.
 
 import assert from "node:assert/strict";
 import { appendFileSync, cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -29,7 +29,7 @@ test("the code of the manual compiles, and passes its tests", () => {
   const module = join(project, "src/module.ts");
   rmSync(module);
   rmSync(join(project, "tests/counter.test.ts"));
-  const manual = readFileSync(inRepository("docs/typescript.md"), "utf8");
+  const manual = readFileSync(inRepository("docs/start/typescript.md"), "utf8");
   for (const [, language, file = "", code = ""] of manual.matchAll(
     /^```(ts|diff)\n ?\/\/ ([\w./]+)[^\n]*\n(.*?)^```/gms,
   )) {

@@ -23,10 +23,10 @@ pub(crate) mod native {
     pub use crate::native::abort_call as end_call;
 
     #[doc(hidden)]
-    #[deprecated = "see docs/module-abi.md"]
+    #[deprecated = "see docs/internals/module-abi.md"]
     pub const LOG_BYTES_MAX: usize = crate::host::LOG_BYTES_MAX;
     #[doc(hidden)]
-    #[deprecated = "see docs/module-abi.md"]
+    #[deprecated = "see docs/internals/module-abi.md"]
     pub const SCAN_KEYS_MAX: u32 = crate::host::SCAN_KEYS_MAX;
 }
 

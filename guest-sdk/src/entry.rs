@@ -48,7 +48,7 @@ pub(crate) type Run = fn(&dyn Host, Export, &[u8]) -> Vec<u8>;
 /// Calls `export` of `M` with `input`, and returns the bytes of the outcome. Refuses users.
 ///
 /// # Panics
-/// If the host violates the ABI (docs/module-abi.md).
+/// If the host violates the ABI (docs/internals/module-abi.md).
 pub fn run<M: Module>(host: &dyn Host, export: Export, input: &[u8]) -> Vec<u8> {
     let outcome = match export {
         Export::PayloadFromJson => convert::<M>(input, Direction::FromJson).map(Returned::Response),

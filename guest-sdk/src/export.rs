@@ -159,7 +159,7 @@ pub mod wasm {
         }
     }
 
-    /// The imports of docs/module-abi.md.
+    /// The imports of docs/internals/module-abi.md.
     mod imports {
         #[link(wasm_import_module = "quorate")]
         unsafe extern "C" {

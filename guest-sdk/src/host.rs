@@ -60,7 +60,7 @@ pub struct KeyRange<'a> {
 /// A stored key and its value.
 pub type Entry = (Vec<u8>, Vec<u8>);
 
-/// The imports of docs/module-abi.md. A call that violates a limit does not return: the operation
+/// The imports of docs/internals/module-abi.md. A call that violates a limit does not return: the operation
 /// traps.
 pub trait Host {
     /// Returns the value of `key`.

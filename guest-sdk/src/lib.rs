@@ -212,7 +212,7 @@ pub mod prelude {
 }
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/modules.md")]
+#[doc = include_str!("../../docs/reference/rust.md")]
 struct Manual;
 
 /// Items that the macros of this crate use.

@@ -18,7 +18,7 @@ impl Manifest {
     /// Creates the manifest of module `M`.
     ///
     /// # Panics
-    /// At compile time, if the name or the state version is invalid (docs/module-abi.md).
+    /// At compile time, if the name or the state version is invalid (docs/internals/module-abi.md).
     pub const fn of<M: Module>(name: &'static str, version: &'static str) -> Self {
         assert!(is_name(name.as_bytes()), "a module name has 1 to 64 characters of a-z, 0-9 and -");
         assert!(M::STATE_VERSION > 0, "state versions start at 1");

@@ -16,7 +16,7 @@ pub use crate::host::{Entry, Host, KeyRange, Parts};
 
 /// A module with its manifest. [`export_module!`](crate::export_module!) implements this.
 pub trait ExportedModule: Module {
-    /// The manifest's JSON (docs/module-abi.md, "Manifest").
+    /// The manifest's JSON (docs/internals/module-abi.md, "Manifest").
     const MANIFEST: &'static [u8];
     /// Calls an export.
     const __RUN: entry::Run = entry::run::<Self>;
@@ -42,7 +42,7 @@ pub struct PanicReport {
     pub line: u32,
 }
 
-/// Calls `export` of `M` with `input`, and returns the bytes of the outcome (docs/module-abi.md).
+/// Calls `export` of `M` with `input`, and returns the bytes of the outcome (docs/internals/module-abi.md).
 ///
 /// A panic of the module is returned instead of printed.
 ///

@@ -60,8 +60,8 @@ use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
 
 /// Runs the examples of the manual.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/collections.md")]
-#[doc = include_str!("../../docs/upgrading.md")]
+#[doc = include_str!("../../docs/build/data.md")]
+#[doc = include_str!("../../docs/run/deploy.md")]
 struct Manual;
 
 mod sealed {

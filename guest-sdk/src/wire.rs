@@ -1,4 +1,4 @@
-//! Decodes inputs, and encodes outcomes and effects, as specified in docs/module-abi.md.
+//! Decodes inputs, and encodes outcomes and effects, as specified in docs/internals/module-abi.md.
 
 use crate::error::Error;
 use crate::migration::{MigrationProgress, MigrationStep};

@@ -3,7 +3,7 @@
 //! Each message is the payload of one ZeroMQ message, called a frame here. [`peek_version`] tells
 //! which of the two versions a frame has:
 //!
-//! - [`v2`] is the version of Quorate's own clients. `docs/protocol.md` in the manual specifies
+//! - [`v2`] is the version of Quorate's own clients. `docs/internals/protocol.md` in the manual specifies
 //!   it, with the rules for sessions, commands and queries.
 //! - [`v1`] is the wire format of zio-raft, for its existing clients.
 //!

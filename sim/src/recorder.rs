@@ -18,7 +18,7 @@ use crate::notes::Note;
 #[derive(Debug, Clone)]
 pub(crate) struct RecordedCall {
     pub(crate) export: Export,
-    /// Tag of the input (docs/module-abi.md, "Input").
+    /// Tag of the input (docs/internals/module-abi.md, "Input").
     pub(crate) tag: Option<u8>,
     pub(crate) outcome: Result<ModuleReturn, Trap>,
     pub(crate) fuel: u64,

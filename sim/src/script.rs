@@ -1,5 +1,5 @@
 //! Scripts that test a module: one step per line, with its expected result
-//! (docs/module-testing.md).
+//! (docs/build/testing.md).
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -30,7 +30,10 @@ fn every_rule_is_documented_and_passes_its_test() {
     let (rules, tested) = (fs::read_to_string(RULES).unwrap(), fs::read_to_string(&tests).unwrap());
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(tested.contains(alert), "{alert} has no test");
-        assert!(include_str!("../../docs/metrics.md").contains(alert), "{alert} is not documented");
+        assert!(
+            include_str!("../../docs/reference/metrics.md").contains(alert),
+            "{alert} is not documented"
+        );
     }
     if has_tools(&["promtool"]) {
         succeeds(Command::new("promtool").args(["test", "rules"]).arg(tests));

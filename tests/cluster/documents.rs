@@ -7,15 +7,18 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Returns the documents in `folder`, but not those in its subfolders.
-fn documents(folder: &Path) -> Vec<PathBuf> {
-    let files = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
-    files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
+/// Returns the documents at or below `path`.
+fn documents(path: PathBuf) -> Vec<PathBuf> {
+    match fs::read_dir(&path) {
+        Ok(files) => files.flat_map(|file| documents(file.unwrap().path())).collect(),
+        Err(_) if path.extension().is_some_and(|extension| extension == "md") => vec![path],
+        Err(_) => Vec::new(),
+    }
 }
 
 /// Returns the pages of the book.
 fn pages() -> Vec<PathBuf> {
-    ["docs", "docs/errors"].map(|folder| documents(&root().join(folder))).concat()
+    documents(root().join("docs"))
 }
 
 /// Returns all documents, with their text.
@@ -67,7 +70,7 @@ fn links_lead_to_existing_files_and_headings() {
 
 #[test]
 fn only_the_table_of_releases_names_their_commits() {
-    let table = fs::read_to_string(root().join("docs/compatibility.md")).unwrap();
+    let table = fs::read_to_string(root().join("docs/reference/compatibility.md")).unwrap();
     let rows = table.lines().filter(|line| line.starts_with("| 0.1."));
     let commits: Vec<_> = rows.filter_map(|row| row.split(" | `").nth(1)?.get(..7)).collect();
     let commits: Vec<_> = commits.iter().filter(|it| u32::from_str_radix(it, 16).is_ok()).collect();

@@ -28,7 +28,7 @@ fn results(module: &Path) -> Vec<String> {
     steps.filter_map(result).collect()
 }
 
-/// Builds the module in `folder` with the commands of docs/module-languages.md, and compares it with the
+/// Builds the module in `folder` with the commands of docs/reference/other-languages.md, and compares it with the
 /// counter in Rust.
 fn check(folder: &str, set_up: fn() -> Result<Environment>, compiler: fn(&Environment) -> Command) {
     let Some(environment) = Environment::install(set_up, folder) else { return };

@@ -1,4 +1,4 @@
-//! Installs the Debian package, and runs the commands of docs/production.md and docs/security.md.
+//! Installs the Debian package, and runs the commands of docs/run/production.md and docs/run/security.md.
 
 mod backup;
 mod packages;
@@ -144,7 +144,7 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
     let Some(site) = Site::create(4) else { return };
     let mut exports = String::new();
     let mut run_section = |page, title| site.operate(&commands(page, title, &mut exports));
-    run_section("production.md", "Start the cluster");
+    run_section("run/production.md", "Start the cluster");
     thread::scope(|scope| {
         let (running, stop) = channel();
         let site = &site;
@@ -152,17 +152,17 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
             let client = connect(&site.servers, &site.folder.path().join("orders/admin"));
             write_until(&client, &stop, &Mutex::default());
         });
-        run_section("production.md", "Save a single snapshot");
+        run_section("run/production.md", "Save a single snapshot");
         site.run(site.servers.bash(3, "ip link set eth0 down"));
-        run_section("production.md", "Replace a node");
-        run_section("production.md", "Upgrade Quorate");
+        run_section("run/production.md", "Replace a node");
+        run_section("run/production.md", "Upgrade Quorate");
         site.operate(
             "(quorate cluster token --ca orders --address 10.0.0.1 --identity orders/admin \
              --endpoints tcp://10.0.0.1:7400 || true) 2>&1 | grep 'node 1 runs at 10.0.0.1'",
         );
-        run_section("security.md", "Reach all nodes");
+        run_section("run/security.md", "Reach all nodes");
         for title in ["Add a client", "Add an operator", "Revoke access", "Rotate keys"] {
-            run_section("security.md", title);
+            run_section("run/security.md", title);
         }
         drop(running);
         writer.join().unwrap();

@@ -1,7 +1,7 @@
 //! Whole clusters and their clients on one thread. Network, disks and clocks are in memory.
 //!
 //! A seed decides everything that happens, so a failure can be repeated. Each run needs its own
-//! process, because random numbers depend on what the process did before. docs/testing.md describes
+//! process, because random numbers depend on what the process did before. docs/internals/testing.md describes
 //! the failures and the checks.
 #![allow(unreachable_pub, reason = "modules of a test")]
 #![allow(clippy::unwrap_used, reason = "a test that panics fails")]

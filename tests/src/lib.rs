@@ -40,7 +40,7 @@ pub use sockets::raise_descriptor_limit;
 pub use status::{HashAt, Metrics, NodeStatus};
 pub use wait::{DEADLINE, wait_for};
 
-/// Documentation tests compile the programs of docs/client.md.
+/// Documentation tests compile the programs of docs/call/rust-client.md.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/client.md")]
+#[doc = include_str!("../../docs/call/rust-client.md")]
 struct ClientPrograms;

@@ -1,4 +1,4 @@
-//! The releases that `cargo xtask freeze` has recorded in `tests/releases/` (docs/releasing.md).
+//! The releases that `cargo xtask freeze` has recorded in `tests/releases/` (docs/internals/releasing.md).
 
 mod comparison;
 mod replay;

@@ -1,4 +1,4 @@
-//! The client of the admin API, with one method for each route. docs/admin.md describes the routes.
+//! The client of the admin API, with one method for each route. docs/internals/admin.md describes the routes.
 
 use std::time::Duration;
 

@@ -256,7 +256,7 @@ fn connect_error(error: &ConnectError, topology: &DiscoveredTopology) -> CliErro
     }
 }
 
-/// The payload of a module's error with a name (docs/module-abi.md).
+/// The payload of a module's error with a name (docs/internals/module-abi.md).
 #[derive(serde::Deserialize)]
 struct NamedError {
     error: String,

@@ -1,4 +1,4 @@
-//! Makes docs/commands.md from the help of the commands, and checks that the page is up to date.
+//! Makes docs/reference/commands.md from the help of the commands, and checks that the page is up to date.
 
 use std::path::Path;
 use std::{env, fs};
@@ -55,11 +55,11 @@ fn purpose(command: &Command) -> String {
 
 #[test]
 fn manual_has_the_help_of_every_command() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/commands.md");
     let page = page();
     if env::var_os("QUORATE_UPDATE_DOCS").is_some() {
         fs::write(&path, &page).expect("the page can be written");
     }
     let is_current = fs::read_to_string(&path).is_ok_and(|written| written == page);
-    assert!(is_current, "docs/commands.md is out of date; run `{UPDATE}`");
+    assert!(is_current, "docs/reference/commands.md is out of date; run `{UPDATE}`");
 }

@@ -46,6 +46,7 @@ mod tests {
         let files: BTreeSet<String> = std::fs::read_dir(directory)
             .expect("the directory exists")
             .map(|file| file.expect("it can be read").file_name().into_string().expect("ASCII"))
+            .filter(|name| name != "README.md")
             .collect();
         let expected: BTreeSet<String> =
             Slug::PAGES.iter().map(|(slug, _)| format!("{}.md", slug.text())).collect();

@@ -17,7 +17,7 @@ use crate::payload::by_name::active_schema;
 use crate::terminal::output::{print, print_result};
 
 pub(crate) const HELP: &str = "\
-The client is one file without dependencies, and uses the HTTP API (docs/typed-clients.md).
+The client is one file without dependencies, and uses the HTTP API (docs/call/typed-clients.md).
 
 Examples:
   quorate generate ts --out src/kv.ts

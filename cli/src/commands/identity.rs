@@ -1,5 +1,5 @@
 //! `quorate identity`: makes the keys and certificates of nodes, operators and clients.
-//! docs/security.md explains them.
+//! docs/run/security.md explains them.
 
 use std::path::{Path, PathBuf};
 

@@ -34,7 +34,7 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
     let config = configure(args, options);
     let config = config.map_err(|error| error.with_exit(Exit::NEEDS_OPERATOR))?;
     if cfg!(not(target_os = "linux")) {
-        tracing::warn!("run nodes in production only on Linux; docs/install.md says why");
+        tracing::warn!("run nodes in production only on Linux; docs/start/install.md says why");
     }
     run_nodes(async {
         let mut signals = Signals::new()?;

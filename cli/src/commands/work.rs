@@ -190,8 +190,9 @@ async fn check_module(options: &GlobalArgs) -> Result<()> {
         return Ok(());
     };
     let text = format!("the module {} has no command `{missing}` for workers", schema.name);
-    Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text)
-        .hint("the module work-queue has one; docs/work-queue.md shows how another module gets it"))
+    Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text).hint(
+        "the module work-queue has one; docs/call/work-queue.md shows how another module gets it",
+    ))
 }
 
 /// Runs the jobs of one session.

@@ -117,7 +117,7 @@ pub(crate) fn hint(code: &str) -> &'static str {
         }
         "module-limit" => {
             "in Rust, move parts of a large function into functions with #[inline(never)], and build\n\
-             with `opt-level` 3 or \"s\"; docs/module-abi.md lists the limits"
+             with `opt-level` 3 or \"s\"; docs/internals/module-abi.md lists the limits"
         }
         "module-feature" => "build it without `-C target-feature`",
         "module-component" | "module-text" | "module-not-wasm" | "module-truncated"
@@ -125,12 +125,12 @@ pub(crate) fn hint(code: &str) -> &'static str {
             "use a file that `cargo build --target wasm32-unknown-unknown` created"
         }
         "module-export" | "module-abi" | "module-manifest" => {
-            "quorate-guest creates the exports and the manifest; docs/module-abi.md lists them"
+            "quorate-guest creates the exports and the manifest; docs/internals/module-abi.md lists them"
         }
         "module-stack" | "module-memory" => {
             "build.rs passes these sizes to the linker; copy it from a crate of `quorate new`"
         }
-        _ => "docs/module-abi.md lists the rules for modules",
+        _ => "docs/internals/module-abi.md lists the rules for modules",
     }
 }
 

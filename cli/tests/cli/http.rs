@@ -1,4 +1,4 @@
-//! Runs the commands of docs/http.md.
+//! Runs the commands of docs/call/http.md.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -77,7 +77,7 @@ fn commands_of_the_documentation_work() {
     let address = format!("localhost:{}", port + 50);
     assert_eq!(lines[0], format!("http   http://127.0.0.1:{}", port + 50));
 
-    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/http.md");
+    let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/call/http.md");
     let examples = examples(&fs::read_to_string(document).unwrap());
     assert!(examples.len() > 8);
     for Example { command, output } in examples {

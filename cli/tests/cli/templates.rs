@@ -207,7 +207,7 @@ fn line_of_the_manual_adds_dates_decimals_and_bytes() {
     let made = quorate(folder.parent().unwrap(), &["new", "types", "--template", "empty"]);
     succeeded("quorate new", &made);
     let is_dependency = |line: &&str| line.starts_with("quorate-guest = ");
-    let line = include_str!("../../../docs/modules.md").lines().find(is_dependency).unwrap();
+    let line = include_str!("../../../docs/reference/rust.md").lines().find(is_dependency).unwrap();
     let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
     let manifest = manifest.replace(manifest.lines().find(is_dependency).unwrap(), line);
     fs::write(folder.join("Cargo.toml"), manifest).unwrap();

@@ -1,4 +1,4 @@
-// Brings the collections up to date when the module replaces another version (docs/module-abi.md,
+// Brings the collections up to date when the module replaces another version (docs/internals/module-abi.md,
 // "Preparation"). The other version may have lacked an index or a whole collection.
 
 import { NIL_SESSION } from "../context.ts";

@@ -1,4 +1,4 @@
-// Decodes all stored data before a deployment (docs/module-abi.md, "Check of the data").
+// Decodes all stored data before a deployment (docs/internals/module-abi.md, "Check of the data").
 
 import { Refusal, refusalOf } from "../errors.ts";
 import { registry } from "../registry.ts";

@@ -1,4 +1,4 @@
-// Tells the collections about sessions, also about those from before a deployment (docs/module-abi.md,
+// Tells the collections about sessions, also about those from before a deployment (docs/internals/module-abi.md,
 // "Existing sessions").
 
 import { toUuid } from "../bytes.ts";

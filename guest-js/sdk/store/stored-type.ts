@@ -1,4 +1,4 @@
-// Describes a type for the check before a deployment (docs/module-abi.md, "Stored types").
+// Describes a type for the check before a deployment (docs/internals/module-abi.md, "Stored types").
 
 import { Definitions, type JsonSchema } from "../types/definitions.ts";
 import { timestamp } from "../types/numbers.ts";

@@ -1,4 +1,4 @@
-// Tells a deployment what the module stores, and how it reads that (docs/module-abi.md, "Stored types").
+// Tells a deployment what the module stores, and how it reads that (docs/internals/module-abi.md, "Stored types").
 
 import { percentEncoded } from "../bytes.ts";
 import { refusalOf } from "../errors.ts";

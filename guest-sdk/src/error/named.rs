@@ -1,4 +1,4 @@
-//! Errors with a name and fields, and their payload (docs/module-abi.md).
+//! Errors with a name and fields, and their payload (docs/internals/module-abi.md).
 
 use std::collections::BTreeMap;
 use std::fmt;

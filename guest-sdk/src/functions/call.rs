@@ -1,4 +1,4 @@
-//! The JSON of calls and their results (docs/modules.md, "Commands and queries").
+//! The JSON of calls and their results (docs/reference/rust.md, "Commands and queries").
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! The schema of a module that `#[module]` defines (docs/module-abi.md, "Schema").
+//! The schema of a module that `#[module]` defines (docs/internals/module-abi.md, "Schema").
 
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};

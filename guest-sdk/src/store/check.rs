@@ -1,4 +1,4 @@
-//! Decodes all stored data before a deployment (docs/module-abi.md, "Check of the data").
+//! Decodes all stored data before a deployment (docs/internals/module-abi.md, "Check of the data").
 
 use crate::error::{Error, Result};
 use crate::host::Order;
@@ -15,7 +15,7 @@ const CHECKED_BYTES: usize = 1 << 20;
 const NAME_BYTES_MAX: usize = 64;
 
 /// Decodes the stored entries from the key `start` on, until it reaches a limit. Returns the response of
-/// `quorate_check_data` (docs/module-abi.md).
+/// `quorate_check_data` (docs/internals/module-abi.md).
 pub(crate) fn check_data<M: Module>(
     store: Store<'_>,
     start: &[u8],

@@ -1,4 +1,4 @@
-//! Gives jobs to workers, and takes them back (docs/work-queue.md, "Assignment").
+//! Gives jobs to workers, and takes them back (docs/call/work-queue.md, "Assignment").
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Tells the collections about their timers, and about sessions, also those from before a deployment
-//! (docs/module-abi.md, "Existing sessions").
+//! (docs/internals/module-abi.md, "Existing sessions").
 
 use crate::context::Context;
 use crate::error::Result;

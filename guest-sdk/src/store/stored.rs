@@ -1,4 +1,4 @@
-//! Tells a deployment what the module stores, and how it reads that (docs/module-abi.md, "Stored types").
+//! Tells a deployment what the module stores, and how it reads that (docs/internals/module-abi.md, "Stored types").
 
 use std::cell::Cell;
 use std::fmt::Debug;

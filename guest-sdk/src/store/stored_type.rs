@@ -1,4 +1,4 @@
-//! Describes a stored type by its `Deserialize`, so that it needs no schema (docs/module-abi.md, "Stored types").
+//! Describes a stored type by its `Deserialize`, so that it needs no schema (docs/internals/module-abi.md, "Stored types").
 //!
 //! A deserializer follows a path into the type, notes what the type asks for there, and fails. So it rarely has
 //! to make up a value, which the type might refuse. A part that it cannot reach is described as `any`.

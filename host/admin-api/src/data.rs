@@ -1,4 +1,4 @@
-//! Shows the data of a module to people, without help from the module. docs/data.md has the rules.
+//! Shows the data of a module to people, without help from the module. docs/run/data.md has the rules.
 //!
 //! A *stored key* is a key as the module wrote it. The SDK forms it from the name of a collection, a
 //! zero byte, and the encoded key.

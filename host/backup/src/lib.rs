@@ -1,7 +1,7 @@
 //! Continuous backup. A [`Copier`] writes a cluster's snapshots and log to a [`Store`]. A [`Reader`] finds a state
 //! in one of its timelines, and a [`Replay`] rebuilds it. [`mod@history`] and [`mod@compare`] watch a replay.
 //!
-//! The names of the objects say what an archive has, and its record says what it should have. docs/formats.md has
+//! The names of the objects say what an archive has, and its record says what it should have. docs/internals/formats.md has
 //! the format.
 //!
 //! This crate is internal: its API may change in any release.

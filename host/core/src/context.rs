@@ -302,7 +302,7 @@ impl CallContext {
         Ok(())
     }
 
-    /// Adds an encoded effect (docs/module-abi.md, "Effects").
+    /// Adds an encoded effect (docs/internals/module-abi.md, "Effects").
     ///
     /// # Errors
     /// [`Trap::NotAllowed`] in a query. [`Trap::BadArgument`] if the effect cannot be decoded.

@@ -1,4 +1,4 @@
-//! Check of a module's data: the module decodes all stored values (docs/module-abi.md).
+//! Check of a module's data: the module decodes all stored values (docs/internals/module-abi.md).
 
 use std::collections::BTreeSet;
 

@@ -24,7 +24,7 @@ impl fmt::Debug for ModuleHash {
     }
 }
 
-/// Exported functions of a module (docs/module-abi.md).
+/// Exported functions of a module (docs/internals/module-abi.md).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Export {
     /// `quorate_init`
@@ -208,7 +208,7 @@ pub trait Modules: fmt::Debug + Send + Sync {
 
 /// An instance of a module, with its own memory. It serves operations of one log entry.
 pub trait Instance: fmt::Debug + Send {
-    /// Calls `export` with `input` (docs/module-abi.md) and at most `fuel`.
+    /// Calls `export` with `input` (docs/internals/module-abi.md) and at most `fuel`.
     ///
     /// Afterwards `context` has the writes and effects of the call, even if the call failed. The
     /// caller decides if they are used.

@@ -1,4 +1,4 @@
-//! Input of module calls (docs/module-abi.md, "Input").
+//! Input of module calls (docs/internals/module-abi.md, "Input").
 
 use quorate_protocol::SessionId;
 

@@ -1,4 +1,4 @@
-//! Users: people whose token a node has checked (docs/module-abi.md, "Users").
+//! Users: people whose token a node has checked (docs/internals/module-abi.md, "Users").
 //!
 //! The state machine knows a user only as JSON, `{"id":"ann","claims":{}}`, which it passes to the module.
 

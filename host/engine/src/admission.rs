@@ -1,7 +1,7 @@
 //! Checks whether a module is admitted.
 //!
 //! The result depends only on the code of the module and on replicated limits. So it is the same on
-//! all nodes with the same engine level. docs/module-abi.md has the rules. They also limit the cost
+//! all nodes with the same engine level. docs/internals/module-abi.md has the rules. They also limit the cost
 //! of compiling a module, and ensure that it can always be instantiated.
 
 mod features;

@@ -1,4 +1,4 @@
-//! Host functions that modules can import. docs/module-abi.md describes them.
+//! Host functions that modules can import. docs/internals/module-abi.md describes them.
 //!
 //! Each function checks its pointers, takes fuel, and then calls the
 //! [`Context`](quorate_core::context), which checks all other limits. Create errors only when they

@@ -298,7 +298,7 @@ impl Drop for LentContext<'_> {
     }
 }
 
-/// Decodes an outcome. docs/module-abi.md describes the format.
+/// Decodes an outcome. docs/internals/module-abi.md describes the format.
 fn decode_outcome(
     export: Export,
     bytes: &[u8],

@@ -59,7 +59,7 @@ impl<'a> QueryRunner<'a> {
         Self { _permit: permit, module, guest, instance: None }
     }
 
-    /// Calls `quorate_query` with `input`, in the format of docs/module-abi.md. Blocks.
+    /// Calls `quorate_query` with `input`, in the format of docs/internals/module-abi.md. Blocks.
     ///
     /// After `ticks` of [`Engine::advance_epoch`](crate::Engine::advance_epoch), the outcome is
     /// [`Trap::Deadline`]. `context` should only allow reads, because the query may run twice.

@@ -1,4 +1,4 @@
-//! Live queries: the node runs a query again when a key that it has read changes (docs/live-queries.md).
+//! Live queries: the node runs a query again when a key that it has read changes (docs/call/live-queries.md).
 //!
 //! A subscription is a set of queries whose answers all belong to one log entry. It lives only in the memory of
 //! this node, which may be a follower. One task runs all queries, in `rounds.rs`. Each subscription has a

@@ -1,4 +1,4 @@
-//! The HTTP API: programs in any language call the module with JSON. docs/http.md describes it.
+//! The HTTP API: programs in any language call the module with JSON. docs/call/http.md describes it.
 //!
 //! Every node serves the API as a client of the cluster: it sends commands and queries to the leader over
 //! the client protocol. So it does not matter which node a program uses.

@@ -1,4 +1,4 @@
-//! `/v1/live`: the answers of queries as server-sent events, again whenever they change (docs/live-queries.md).
+//! `/v1/live`: the answers of queries as server-sent events, again whenever they change (docs/call/live-queries.md).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -59,7 +59,7 @@ pub(crate) struct Problem {
     key: Option<Box<str>>,
 }
 
-/// The name and the fields in the payload of a module's error (docs/module-abi.md).
+/// The name and the fields in the payload of a module's error (docs/internals/module-abi.md).
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct NamedError {
     error: String,

@@ -1,4 +1,4 @@
-//! Users: people with a token (JWT) of one OpenID Connect provider. docs/users.md describes them.
+//! Users: people with a token (JWT) of one OpenID Connect provider. docs/run/login-provider.md describes them.
 //!
 //! Only the node that receives a token checks it. The id and the listed claims go on, and the token does not.
 

@@ -1,4 +1,4 @@
-//! The admin API: HTTP with JSON, for operators, their tools and monitoring. docs/admin.md lists
+//! The admin API: HTTP with JSON, for operators, their tools and monitoring. docs/internals/admin.md lists
 //! the paths.
 //!
 //! `quorate-admin-api` has the JSON types. Most files below serve one kind of resource: they have its

@@ -1,7 +1,7 @@
 //! Metrics of one node, for `/metrics`.
 //!
 //! Nothing here is global, because a process can run several nodes. Names follow etcd where it has
-//! the same metric. A test checks that docs/metrics.md lists all of them. Units are seconds and
+//! the same metric. A test checks that docs/reference/metrics.md lists all of them. Units are seconds and
 //! bytes, and counters end in `_total`.
 
 use std::fmt;
@@ -462,7 +462,7 @@ mod tests {
             })
             .collect();
         // A metric with labels is exposed only after its first value. `NAMES` covers these.
-        let documented = names(include_str!("../../../docs/metrics.md"));
+        let documented = names(include_str!("../../../docs/reference/metrics.md"));
         for name in &exposed {
             assert!(documented.contains(name.as_str()), "{name} is not documented");
         }

@@ -3,7 +3,7 @@
 //! `quorate module build` makes the schema from the Rust types, and appends it to the module as the
 //! custom section [`SECTION`]. It is a JSON object with the name and version of the module, a
 //! JSON Schema for each kind of payload, and the named types in `$defs`. It describes the JSON form
-//! of the payloads, whatever codec the module has. docs/module-abi.md specifies it.
+//! of the payloads, whatever codec the module has. docs/internals/module-abi.md specifies it.
 
 mod assemble;
 mod changes;

@@ -1,4 +1,4 @@
-//! What a module says about the data that it stores (docs/module-abi.md, "Stored types").
+//! What a module says about the data that it stores (docs/internals/module-abi.md, "Stored types").
 
 use serde::Deserialize;
 

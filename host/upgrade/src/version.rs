@@ -1,4 +1,4 @@
-//! Asks one version of a module about stored data (docs/module-abi.md, "Stored types").
+//! Asks one version of a module about stored data (docs/internals/module-abi.md, "Stored types").
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 /* Interface between a module and a node of Quorate, for C and C++.
  *
- * Copy this file into your project. docs/module-abi.md explains the functions in detail, and counter.c is
+ * Copy this file into your project. docs/internals/module-abi.md explains the functions in detail, and counter.c is
  * an example with the command that builds it. You need clang, which can compile for WebAssembly.
  */
 

@@ -3,7 +3,7 @@
 //! The commands {"add":5} and "reset" return the new value. The query null returns the value. Do not keep
 //! data in global variables, because every log entry gets a new instance of the module.
 //!
-//! docs/module-languages.md shows how to build and deploy this file.
+//! docs/reference/other-languages.md shows how to build and deploy this file.
 
 const std = @import("std");
 

@@ -34,7 +34,7 @@ pub enum Outcome {
     },
     /// The module failed or exceeded a limit. None of its changes remain. Final, kind 2.
     Trapped {
-        /// Code of the trap, as docs/module-abi.md lists them.
+        /// Code of the trap, as docs/internals/module-abi.md lists them.
         code: u8,
     },
     /// Another command had the same identifier before. This one was not executed. Final, kind 3.

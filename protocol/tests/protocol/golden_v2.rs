@@ -1,6 +1,6 @@
 //! Version 2 against golden bytes.
 //!
-//! Another encoder produced them from docs/protocol.md. After the first release they never change:
+//! Another encoder produced them from docs/internals/protocol.md. After the first release they never change:
 //! a new format then needs a new version of the protocol.
 
 use quorate_protocol::{

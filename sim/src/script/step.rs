@@ -1,4 +1,4 @@
-//! The steps of a script, as JSON (docs/module-testing.md).
+//! The steps of a script, as JSON (docs/build/testing.md).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,7 @@ pub(super) enum Step {
     Requests(Requests),
     /// Acknowledges the requests of a session up to a number.
     Acknowledge(Acknowledge),
-    /// Ends a session. The reason is a number of docs/module-abi.md.
+    /// Ends a session. The reason is a number of docs/internals/module-abi.md.
     End(End),
     /// Disconnects the client of a session.
     Disconnect(SessionName),

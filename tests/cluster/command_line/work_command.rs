@@ -299,7 +299,7 @@ async fn worker_refuses_other_modules() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn commands_in_the_documentation_work() {
-    let text = include_str!("../../../docs/work-queue.md");
+    let text = include_str!("../../../docs/call/work-queue.md");
     let cluster = start().await;
     let folder = TempDir::new().unwrap();
     let submitter = client(cluster.endpoints()).connect().await.unwrap();

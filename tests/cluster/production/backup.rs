@@ -79,7 +79,7 @@ fn seaweedfs() -> Result<PathBuf> {
 
 /// Returns the `backup.env` of the manual, for the S3 server of the test.
 fn variables() -> String {
-    let page = include_str!("../../../docs/production.md");
+    let page = include_str!("../../../docs/run/production.md");
     let file = page.split("```ini\n").nth(1).unwrap().split("```").next().unwrap();
     let file = file.replace("_ID=...", "_ID=backup").replace("_KEY=...", "_KEY=secret");
     file + "AWS_ENDPOINT_URL=http://10.0.0.5:8333\n"
@@ -124,7 +124,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
 
     let mut exports = String::new();
     for title in ["Start the cluster", "Back up"] {
-        site.operate(&commands("production.md", title, &mut exports));
+        site.operate(&commands("run/production.md", title, &mut exports));
     }
     let operate = |script: &str| site.operate(&format!("{exports}{script}"));
     site.run(site.servers.bash(BACKUP_SERVER, WAIT_FOR_SNAPSHOT));

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Gives Podman its own files, and has the checks between the sections of docs/containers.md.
+# Gives Podman its own files, and has the checks between the sections of docs/run/containers.md.
 mkdir var-lib
 mount --bind var-lib /var/lib
 mount -t tmpfs tmpfs /run

@@ -11,8 +11,8 @@ grep -q usr/bin/quorate /var/lib/dpkg/info/quorate.md5sums
 
 # The package has each page that the CLI, the unit or the configuration names.
 doc=/usr/share/doc/quorate
-pages=$(grep -Eaho 'docs/[a-z/-]+\.md' /usr/bin/quorate /usr/lib/systemd/system/quorate*.service /etc/quorate/quorate.toml)
-(cd $doc && ls -L README.md ARCHITECTURE.md packaging/prometheus/alerts.yml $pages > /dev/null)
+pages=$(grep -Eaho 'docs/[a-z0-9/-]+\.md' /usr/bin/quorate /usr/lib/systemd/system/quorate*.service /etc/quorate/quorate.toml)
+(cd $doc && ls -L README.md CHANGELOG.md docs/reference/performance.svg tools/bench/README.md packaging/prometheus/alerts.yml $pages > /dev/null)
 
 # The notices cover linked crates and their C code, but no crate that only tests use.
 zcat $doc/third-party-notices.gz > notices

@@ -1,5 +1,5 @@
 //! Installs each package outside the repository and without Rust, and runs the commands of
-//! README.md, docs/install.md and docs/containers.md.
+//! README.md, docs/start/install.md and docs/run/containers.md.
 
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -108,10 +108,13 @@ fn first_call(dev: &str, check: &str) -> String {
 /// `licenses` is the directory in which the package installs them.
 fn package_works(kind: &str, tools: &[&str], title: &str, licenses: &str) {
     let Some(machine) = Machine::with_package(kind, tools) else { return };
-    let dev = section("install.md", "Try it");
+    let dev = section("start/install.md", "Try it");
     assert!(readme().contains(dev.trim()), "the README begins with another command than {dev}");
     let first_call = first_call(&dev, "check_no_wrapper");
-    machine.run(&section("install.md", title), &format!("{first_call}check_licenses {licenses}"));
+    machine.run(
+        &section("start/install.md", title),
+        &format!("{first_call}check_licenses {licenses}"),
+    );
 }
 
 #[test]
@@ -142,7 +145,7 @@ fn npm_package_leads_to_a_typescript_service_without_rust() {
     // Otherwise bash would go on after a failure.
     let block = block.replace(" && ", "\n");
     let (project, dev) = block.rsplit_once('\n').unwrap();
-    let install = format!("{}\n{project}", section("install.md", "With npm"));
+    let install = format!("{}\n{project}", section("start/install.md", "With npm"));
     machine.run(&install, &first_call(dev, ""));
 }
 
@@ -153,7 +156,7 @@ fn image_runs_the_first_commands_and_a_cluster_that_survives_a_lost_volume() {
     let Some(machine) = Machine::with_package("image", &tools) else { return };
     let cli = machine.directory.path().join("programs/quorate");
     symlink(quorate_binary(Profile::current()).unwrap(), cli).unwrap();
-    let page = |title| section("containers.md", title);
+    let page = |title| section("run/containers.md", title);
     let try_image = page("Try the image");
     let (load, dev) = try_image.split_once('\n').unwrap();
     let script = [

@@ -1,4 +1,4 @@
-//! Measures Quorate on this computer. README.md has the method, and docs/performance.md the results.
+//! Measures Quorate on this computer. README.md has the method, and docs/reference/performance.md the results.
 
 mod apply;
 mod backup;

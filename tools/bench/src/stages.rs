@@ -3,7 +3,7 @@
 use anyhow::Result;
 use quorate_tests::{Cluster, Metrics};
 
-/// The stages of docs/metrics.md. Writing the log is the largest part of `commit`.
+/// The stages of docs/reference/metrics.md. Writing the log is the largest part of `commit`.
 const SERIES: [(&str, &str); 13] = [
     ("ingress (per message)", "stage_duration_seconds{stage=\"ingress\"}"),
     ("batch-wait", "stage_duration_seconds{stage=\"batch-wait\"}"),

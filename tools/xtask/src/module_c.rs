@@ -15,7 +15,7 @@ use crate::{modules, workspace};
 
 const MODULE: &str = "counter-c";
 const CLANG: &str = "clang";
-/// Options for any module in C. docs/module-languages.md explains them.
+/// Options for any module in C. docs/reference/other-languages.md explains them.
 const OPTIONS: [&str; 13] = [
     "--target=wasm32-unknown-unknown",
     "-std=c11",

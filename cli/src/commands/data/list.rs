@@ -14,7 +14,7 @@ use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
 Keys are in the order of the store, and long values are cut. The data is as fresh as a query.
-docs/data.md explains how keys are written.
+docs/run/data.md explains how keys are written.
 
 Examples:
   quorate data list

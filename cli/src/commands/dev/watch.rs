@@ -161,15 +161,15 @@ impl<'a, P: Project> Watch<'a, P> {
         self.report(&match error.slug() {
             Slug::ModuleMigrationFailed => error.hint(
                 "to keep the data, correct the migration or the index, or first correct the rows with a\n\
-                 command of the running module (docs/upgrading.md)",
+                 command of the running module (docs/run/deploy.md)",
             ),
             Slug::ModuleStateVersion => error.hint(
-                "to keep the data, add a migration from the running state version (docs/upgrading.md)",
+                "to keep the data, add a migration from the running state version (docs/run/deploy.md)",
             ),
-            Slug::ModuleLosesData => error.hint("to keep the data, change the code as above (docs/upgrading.md)"),
+            Slug::ModuleLosesData => error.hint("to keep the data, change the code as above (docs/run/deploy.md)"),
             _ => error.hint(
                 "the data does not fit the new code. To keep the data, change the code, or increase the\n\
-                 state version and write a migration (docs/upgrading.md)",
+                 state version and write a migration (docs/run/deploy.md)",
             ),
         });
         if self.options.yes {

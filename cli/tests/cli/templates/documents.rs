@@ -1,4 +1,4 @@
-//! Runs the shell commands of README.md, docs/module-example.md and docs/walkthrough.md.
+//! Runs the shell commands of README.md, docs/start/example.md and docs/start/rust.md.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -114,12 +114,12 @@ fn walkthrough_works() {
     if !can_build(&dir, "the walkthrough") {
         return;
     }
-    let steps = script(&document("docs/walkthrough.md"))
+    let steps = script(&document("docs/start/rust.md"))
         .replacen("quorate module deploy v2.wasm", "start_users\nquorate module deploy v2.wasm", 1)
         .replacen("quorate module rollback", "sleep 1\nquorate module rollback", 1);
     let script = format!("{}{steps}check_users\ntamper\n", include_str!("walkthrough.sh"));
     let output = bash(&dir.folder, &script);
-    let stdout = succeeded("docs/walkthrough.md", &output);
+    let stdout = succeeded("docs/start/rust.md", &output);
     let rights = stdout.lines().filter(|line| line.ends_with("all of them right"));
     assert_eq!(rights.count(), 2, "{stdout}");
     assert!(stdout.contains("migration by the new module"), "{stdout}");
@@ -131,11 +131,11 @@ fn walkthrough_works() {
 #[ignore = "soak"]
 fn example_of_a_module_works() {
     let dir = CrateDir::lock("modules");
-    if !can_build(&dir, "the example in docs/module-example.md") {
+    if !can_build(&dir, "the example in docs/start/example.md") {
         return;
     }
-    let output = bash(&dir.folder, &script(&document("docs/module-example.md")));
-    let stdout = succeeded("docs/module-example.md", &output);
+    let output = bash(&dir.folder, &script(&document("docs/start/example.md")));
+    let stdout = succeeded("docs/start/example.md", &output);
     assert!(stdout.contains("borrower_gets_an_email_after_a_week ... ok"), "{stdout}");
     assert!(stdout.contains("loans_of_version_1_are_migrated ... ok"), "{stdout}");
     assert!(stdout.contains("tools.wasm: admitted"), "{stdout}");

@@ -1,6 +1,6 @@
 //! Random runs against a model of the cluster. The network loses, delays and duplicates messages.
 //!
-//! The model follows the rules of docs/protocol.md, and refuses messages at random. After the
+//! The model follows the rules of docs/internals/protocol.md, and refuses messages at random. After the
 //! faults stop, all calls must end. Each command must have been executed at most once, in the order
 //! of the calls, and each caller must have got the right result.
 

@@ -1,4 +1,4 @@
-//! Tells a new module about the sessions (docs/module-abi.md, "Existing sessions").
+//! Tells a new module about the sessions (docs/internals/module-abi.md, "Existing sessions").
 //!
 //! Sessions outlive modules. So the data of a new module can lack sessions that exist, and can have
 //! sessions whose end another module got. The replay merges both ordered lists: the module names its

@@ -1,4 +1,4 @@
-//! Admission rules for the parts of a module. docs/module-abi.md describes them.
+//! Admission rules for the parts of a module. docs/internals/module-abi.md describes them.
 
 use quorate_core::module::{Manifest, ModuleLimits, ModuleRejection};
 use wasmparser::{ExternalKind, FuncType, RefType, TypeRef, ValType};

@@ -58,7 +58,7 @@ fn default_file_documents_every_key_with_its_default() {
 
 #[test]
 fn documentation_shows_the_default_file() {
-    let documentation = include_str!("../../../../docs/configuration.md");
+    let documentation = include_str!("../../../../docs/reference/configuration.md");
     assert!(documentation.contains(&format!("```toml\n{DEFAULT_TOML}```\n")));
 }
 

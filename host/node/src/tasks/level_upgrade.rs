@@ -1,4 +1,4 @@
-//! Raises the feature levels of the cluster after an upgrade of all nodes (docs/compatibility.md).
+//! Raises the feature levels of the cluster after an upgrade of all nodes (docs/reference/compatibility.md).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! `cargo xtask freeze VERSION COMMIT`: records what a release writes and offers (docs/releasing.md).
+//! `cargo xtask freeze VERSION COMMIT`: records what a release writes and offers (docs/internals/releasing.md).
 //!
 //! Everything comes from the sources of the commit, and from the `quorate` that is built from them. The
 //! programs and steps that they run are in `tests/freeze/`.
@@ -117,7 +117,9 @@ fn copy_directory(from: &Path, to: &Path) -> Result<()> {
 /// so they come from the manual, which a test holds against the code.
 fn metrics(release: &Release) -> Result<String> {
     let mut lines = String::new();
-    for row in fs::read_to_string(release.sources.join("docs/metrics.md"))?.lines() {
+    let read = |page| fs::read_to_string(release.sources.join(page));
+    // The second path is that of 0.1.2.
+    for row in read("docs/reference/metrics.md").or_else(|_| read("docs/metrics.md"))?.lines() {
         let cells: Vec<_> = row.split('|').map(str::trim).collect();
         let ["", names, kind @ ("counter" | "gauge" | "histogram" | "info"), labels, ..] =
             cells[..]
@@ -134,7 +136,7 @@ fn metrics(release: &Release) -> Result<String> {
             }
         }
     }
-    ensure!(!lines.is_empty(), "docs/metrics.md has no table of metrics");
+    ensure!(!lines.is_empty(), "the manual has no table of metrics");
     Ok(lines)
 }
 
