@@ -21,6 +21,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
 
 use self::job::{Job, JobOutcome, JobReport, JobRunner};
+use crate::client::identity;
 use crate::client::session::Session;
 use crate::client::topology::{discover, discover_members};
 use crate::compat::OldJob;
@@ -170,6 +171,10 @@ async fn reopen_session(args: &WorkArgs, options: &GlobalArgs) -> Session {
 
 /// Checks that the active module takes the reports of a worker. Otherwise, the worker would wait for ever.
 async fn check_module(options: &GlobalArgs) -> Result<()> {
+    // The schema comes from the admin API, which only operators can use.
+    if identity::check_operator().is_err() {
+        return Ok(());
+    }
     let deadline = Instant::now() + options.timeout;
     let topology = discover_members(options, deadline).await?;
     let schema = match active_schema(&topology, deadline).await {
@@ -190,9 +195,8 @@ async fn check_module(options: &GlobalArgs) -> Result<()> {
         return Ok(());
     };
     let text = format!("the module {} has no command `{missing}` for workers", schema.name);
-    Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text).hint(
-        "the module work-queue has one; docs/call/work-queue.md shows how another module gets it",
-    ))
+    Err(CliError::new(Exit::REFUSED, Slug::NotApplied, text)
+        .hint("docs/build/jobs.md shows the commands that a worker needs"))
 }
 
 /// Runs the jobs of one session.

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, ExitStatus, Stdio};
 
-use quorate_client::Client;
-use quorate_tests::{Cluster, wait_for};
+use quorate_client::{Client, CurveTransport};
+use quorate_tests::{Cluster, Settings, wait_for};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -284,6 +284,20 @@ async fn worker_without_a_command_prints_jobs() {
     assert_eq!(lines[1], json!({ "job": 1, "attempt": 1, "outcome": "done" }));
     let errors = fs::read_to_string(folder.path().join("json.err")).unwrap();
     assert_eq!(errors, "waiting for jobs - press Ctrl+C to stop\n");
+}
+
+#[tokio::test]
+async fn worker_needs_only_the_identity_of_a_client() {
+    let module = "work-queue".to_owned();
+    let settings = Settings { module, nodes: 1, secure: true, ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    let identity = cluster.keys().join("billing");
+    let transport = CurveTransport::from_folder(&identity).unwrap();
+    let submitter = client(cluster.endpoints()).transport(transport).connect().await.unwrap();
+    submit(&submitter, "a", 60).await;
+    let options = ["--identity", identity.to_str().unwrap()];
+    let _worker = Worker::start(&cluster, cluster.folder(), "w", &options);
+    wait_until_done(&submitter, 1).await;
 }
 
 #[tokio::test]
