@@ -44,7 +44,7 @@ pub(crate) enum Command {
     /// Run a whole cluster in one process, for development
     #[command(after_help = dev::HELP)]
     Dev(dev::DevArgs),
-    /// Show and control a cluster in a browser on this computer, until Ctrl-C
+    /// Show and control a cluster in a browser on this machine, until Ctrl-C
     Console(console::ConsoleArgs),
     /// Compile a module for a node, from standard input to standard output
     #[command(hide = true)]
@@ -81,7 +81,7 @@ pub(crate) enum Command {
     /// Show the nodes of a cluster, and add, replace and remove them
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Make the keys of nodes, operators and clients
+    /// Generate the identities of nodes, operators and clients
     #[command(subcommand)]
     Identity(identity::IdentityCommand),
     /// Show and change the limits of the cluster
@@ -90,7 +90,7 @@ pub(crate) enum Command {
     /// Show the data that the module has stored
     #[command(subcommand)]
     Data(data::DataCommand),
-    /// Save the data of a cluster, or begin a new one with it
+    /// Save the data of a cluster, or start a new one with it
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Back up a cluster continuously, and go back to any moment
@@ -102,7 +102,7 @@ pub(crate) enum Command {
     /// Check and show the configuration of a node
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Check whether nodes can run and modules can be built on this computer
+    /// Check whether nodes can run and modules can be built on this machine
     #[command(after_help = doctor::HELP)]
     Doctor(doctor::DoctorArgs),
     /// Ask a node whether it can serve, as the health check of a container
@@ -117,7 +117,7 @@ pub(crate) enum Command {
     /// Write the man pages of all commands to a directory
     #[command(hide = true)]
     ManPages(man_pages::ManPagesArgs),
-    /// Print the version of this program
+    /// Print the version of the CLI
     #[command(after_help = version::HELP)]
     Version,
 }

@@ -19,8 +19,8 @@ pub(crate) struct GlobalArgs {
     /// True if the endpoints come from the command line or the environment.
     #[arg(skip)]
     pub(crate) endpoints_given: bool,
-    /// Folder with your keys, for a cluster that encrypts its connections
-    #[arg(long, global = true, env = "QUORATE_IDENTITY", value_name = "FOLDER")]
+    /// Directory with your identity, for a secure cluster
+    #[arg(long, global = true, env = "QUORATE_IDENTITY", value_name = "DIR")]
     #[arg(hide_env_values = true)]
     pub(crate) identity: Option<PathBuf>,
     /// Format of results and errors; JSON has ids and indexes as strings

@@ -9,7 +9,7 @@ use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 
 /// Advice if no node answers at its admin address.
-pub(crate) const ADMIN_HINT: &str = "this computer must reach the admin addresses of the nodes\n\
+pub(crate) const ADMIN_HINT: &str = "this machine must reach the admin addresses of the nodes\n\
                                      (`listen.advertise-admin`)";
 
 /// Failed request to one of several nodes.

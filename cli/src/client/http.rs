@@ -138,7 +138,7 @@ fn exchange_error(error: &hyper::Error) -> RequestError {
         // The node has answered with an error of TLS.
         None if error.is_parse() => not_allowed(
             NEEDS_IDENTITY.to_owned(),
-            "--identity, or QUORATE_IDENTITY, must name the keys of an operator",
+            "--identity, or QUORATE_IDENTITY, must name the identity of an operator",
         ),
         Some(_) if cause.is_some_and(is_refused_certificate) => not_allowed(
             format!("the node refuses your certificate: {text}"),

@@ -34,9 +34,8 @@ pub(crate) struct Identity {
 pub(crate) fn load(options: &GlobalArgs) -> Result<()> {
     let Some(folder) = &options.identity else { return Ok(()) };
     let transport = CurveTransport::from_folder(folder).map_err(|error| {
-        CliError::input(error.to_string()).hint(
-            "--identity, or QUORATE_IDENTITY, names a folder that `quorate identity` has made",
-        )
+        CliError::input(error.to_string())
+            .hint("--identity, or QUORATE_IDENTITY, names a directory from `quorate identity`")
     })?;
     let tls = if folder.join(quorate_node::identity::CERTIFICATE).exists() {
         Some(read_tls(folder)?)
@@ -62,8 +61,8 @@ pub(crate) fn check_operator() -> Result<(), ErrorBody> {
     let Some(Identity { folder, tls, .. }) = get() else { return Ok(()) };
     match tls {
         None => Err(not_allowed(
-            format!("{} has the keys of a client, but this needs an operator", folder.display()),
-            "`quorate identity operator` makes one. With the keys of a client, `quorate call` and\n\
+            format!("{} is the identity of a client, but this needs an operator", folder.display()),
+            "`quorate identity operator` generates one. For a client, `quorate call` and\n\
              `quorate query` take only --hex or --file",
         )),
         Some(tls) if seconds_left(tls) == Some(0) => {
@@ -107,8 +106,7 @@ impl Identity {
 }
 
 /// Error of a plain connection to a node that accepts only encrypted ones.
-pub(crate) const NEEDS_IDENTITY: &str =
-    "the node expects an encrypted connection: --identity FOLDER";
+pub(crate) const NEEDS_IDENTITY: &str = "the node expects an encrypted connection: --identity DIR";
 
 /// Returns the refusal of an identity that fails before any HTTP is exchanged.
 pub(crate) fn not_allowed(message: String, hint: &str) -> ErrorBody {
@@ -121,8 +119,8 @@ pub(crate) fn not_allowed(message: String, hint: &str) -> ErrorBody {
 pub(crate) fn refused_keys(failures: &[String]) -> Option<CliError> {
     let refusals = [NEEDS_IDENTITY.to_owned(), ProtocolError::KeyRefused.to_string()];
     failures.iter().find(|failure| refusals.iter().any(|refusal| failure.ends_with(refusal)))?;
-    let text = format!("no node accepts your keys\n  {}", failures.join("\n  "));
+    let text = format!("no node accepts your identity\n  {}", failures.join("\n  "));
     Some(CliError::new(Exit::REFUSED, Slug::NotAllowed, text).hint(
-        "--identity, or QUORATE_IDENTITY, must name keys that are in the file `clients` of the nodes",
+        "--identity, or QUORATE_IDENTITY, must name an identity that is in the file `clients` of the nodes",
     ))
 }

@@ -34,7 +34,7 @@ pub(crate) enum BackupCommand {
     /// Write the data of any time or entry to a snapshot
     #[command(after_help = extract::HELP)]
     Extract(extract::BackupExtractArgs),
-    /// Begin a new cluster with the data of any time or entry
+    /// Start a new cluster with the data of any time or entry
     #[command(after_help = restore::HELP)]
     Restore(restore::BackupRestoreArgs),
     /// Prove that an archive can be restored

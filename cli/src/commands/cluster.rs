@@ -23,7 +23,7 @@ pub(crate) enum ClusterCommand {
     /// Show the role, indexes and module of every node
     #[command(after_help = status::HELP)]
     Status,
-    /// Print the command with which a new server joins the cluster
+    /// Print the command with which a new host joins the cluster
     #[command(after_help = token::HELP)]
     Token(TokenArgs),
     /// Remove a node for good; asks first

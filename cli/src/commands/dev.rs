@@ -82,7 +82,7 @@ pub(crate) struct DevArgs {
     /// First module: kv (the default), counter, work-queue or a file
     #[arg(long, value_name = "NAME|FILE")]
     pub(crate) module: Option<ModuleSource>,
-    /// Encrypt all connections, and print where the keys are
+    /// Encrypt all connections, and print where the identities are
     #[arg(long)]
     pub(crate) secure: bool,
     /// Build and deploy the module in this directory whenever a file is saved, and show its log

@@ -1,4 +1,4 @@
-//! `quorate doctor`: checks whether nodes can run and modules can be built on this computer.
+//! `quorate doctor`: checks whether nodes can run and modules can be built on this machine.
 
 mod checks;
 

@@ -15,41 +15,41 @@ use crate::terminal::output::print_result;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum IdentityCommand {
-    /// Make the keys of a new cluster, and a configuration for each node
+    /// Generate the identities of a new cluster, and a configuration for each node
     #[command(after_help = "\
-The name of the folder becomes the name of the cluster. Each node and the operator `admin` have a
-folder in it. Whoever has the file ca.key can control the cluster.
+The name of the directory becomes the name of the cluster. Each node and the operator `admin` have a
+directory in it. Whoever has the file ca.key can control the cluster.
 
 Examples:
   quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3")]
     New(NewIdentityArgs),
-    /// Make the keys of a client, and print those that a ZeroMQ socket needs
+    /// Generate the identity of a client, and print the keys that a ZeroMQ socket needs
     #[command(after_help = "\
-Also writes the client into the file `clients` of each node. Copy this file to the servers.
+Also writes the client into the file `clients` of each node. Copy this file to the hosts.
 
 Examples:
   quorate identity client prod billing
   quorate identity client prod reports --query-only -o json")]
     Client(ClientIdentityArgs),
-    /// Make the keys of an operator, who is also a client
+    /// Generate the identity of an operator, who is also a client
     #[command(after_help = "\
-Also writes the operator into the file `clients` of each node. Copy this file to the servers.
+Also writes the operator into the file `clients` of each node. Copy this file to the hosts.
 
 Examples:
   quorate identity operator prod alice
   quorate identity operator prod grafana --viewer")]
     Operator(OperatorIdentityArgs),
-    /// Lock out a client or an operator
+    /// Revoke the access of a client or an operator
     #[command(after_help = "\
-Deletes the name from the file `clients` of each node. Copy this file to the servers. Asks first
+Deletes the name from the file `clients` of each node. Copy this file to the hosts. Warns
 if no other operator could change the cluster.
 
 Examples:
   quorate identity remove prod billing")]
     Remove(IdentityNameArgs),
-    /// Make new certificates for all nodes and operators, with the same keys
+    /// Renew the certificates of all nodes and operators, with the same private keys
     #[command(after_help = "\
-Replaces each tls.crt in the folder. Copy these files to the servers and operators.
+Replaces each tls.crt in the directory. Copy these files to the hosts and operators.
 
 Examples:
   quorate identity renew prod")]
@@ -58,22 +58,25 @@ Examples:
 
 #[derive(Debug, Args)]
 pub(crate) struct IdentityFolderArgs {
-    /// Folder that `quorate identity new` has made
+    /// Directory from `quorate identity new`
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct NewIdentityArgs {
-    /// Folder to create
+    /// Directory to create
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
-    /// Address of a server, without a port; can be repeated. The ids count from 1, or from ID
+    /// Address of a host, without a port; can be repeated. The ids count from 1, or from ID
     #[arg(long = "node", value_name = "[ID=]HOST", required = true, value_parser = parse_node)]
     nodes: Vec<(Option<u64>, Host)>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct IdentityNameArgs {
-    /// Folder that `quorate identity new` has made
+    /// Directory from `quorate identity new`
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
     /// Name of the client or operator
     #[arg(value_parser = parse_name)]
@@ -133,14 +136,14 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     let name = name.filter(|name| name.len() <= 64 && !name.contains(char::is_control));
     let name = name.ok_or_else(|| {
         let text = format!("{} cannot be the name of a cluster", args.folder.display());
-        CliError::input(text).hint("name a folder with at most 64 bytes")
+        CliError::input(text).hint("name a directory with at most 64 bytes")
     })?;
     let mut nodes: Vec<(u64, &Host)> = Vec::new();
     for (id, host) in &args.nodes {
         let id = id.unwrap_or_else(|| nodes.last().map_or(1, |(last, _)| last + 1));
         if nodes.iter().any(|(_, other)| *other == host) {
             let text = format!("--node {host} is given twice");
-            return Err(CliError::input(text).hint(format!("node {id} needs its own server")));
+            return Err(CliError::input(text).hint(format!("node {id} needs its own host")));
         }
         if nodes.iter().any(|(other, _)| *other == id) {
             return Err(CliError::input(format!("two nodes have the id {id}")));
@@ -169,9 +172,9 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     let text = |_: &_| {
         let folder = args.folder.display();
         format!(
-            "{folder}/node-{first} has the keys and the configuration of node {first}, and so on. Copy each folder to\n\
-             its server. Keep {folder}/ca.key secret: whoever has it can control the cluster.\n\
-             As soon as the nodes run, this computer can control them:\n  \
+            "{folder}/node-{first} has the identity and the configuration of node {first}, and so on. Copy each directory to\n\
+             its host. Keep {folder}/ca.key secret: whoever has it can control the cluster.\n\
+             As soon as the nodes run, this machine can control them:\n  \
              export QUORATE_IDENTITY={}\n  \
              export QUORATE_ENDPOINTS={}",
             identity.display(),
@@ -207,7 +210,7 @@ fn operator(args: &OperatorIdentityArgs, options: &GlobalArgs) -> Result {
     let identity = folder.join(name);
     let text = |_: &_| {
         let copy = copy_clients(folder);
-        format!("{} is for the computer of {name} (--identity)\n{copy}", identity.display())
+        format!("{} is for the machine of {name} (--identity)\n{copy}", identity.display())
     };
     print_result(&json!({ "identity": identity }), text, options)
 }

@@ -16,7 +16,7 @@ pub(crate) enum RepairCommand {
     /// Skip an operation at which a node panics; asks first
     #[command(after_help = skip::HELP)]
     Skip(RepairSkipArgs),
-    /// Begin a new cluster with this node, if most nodes are lost for good; asks first
+    /// Start a new cluster with this node, if most nodes are lost for good; asks first
     #[command(after_help = quorum::HELP)]
     Quorum(quorum::RepairQuorumArgs),
     /// Give the space of deleted data back to the disk

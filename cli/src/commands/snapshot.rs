@@ -22,7 +22,7 @@ pub(crate) enum SnapshotCommand {
     /// Check a snapshot file, and show what it contains
     #[command(after_help = inspect::HELP)]
     Inspect(SnapshotInspectArgs),
-    /// Begin a new cluster with a snapshot
+    /// Start a new cluster with a snapshot
     #[command(after_help = restore::HELP)]
     Restore(SnapshotRestoreArgs),
 }

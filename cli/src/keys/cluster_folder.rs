@@ -60,7 +60,7 @@ impl ClusterFolder {
     pub(crate) fn open(path: &Path) -> Result<Self> {
         let file = path.join("ca.key");
         let key = read_text(&file, FILE_BYTES_MAX)
-            .map_err(|error| error.hint("name the folder that `quorate identity new` has made"))?;
+            .map_err(|error| error.hint("name the directory from `quorate identity new`"))?;
         let authority = Authority::from_key(&key)
             .map_err(|error| CliError::input(format!("{}: {error}", file.display())))?;
         Ok(Self { path: path.to_owned(), authority })
@@ -147,7 +147,7 @@ impl ClusterFolder {
             }
             let tls = read_tls(&folder).map_err(|error| {
                 error.hint(format!(
-                    "nothing was renewed; put the files of {name} back, or move this folder away to renew the others"
+                    "nothing was renewed; put the files of {name} back, or move this directory away to renew the others"
                 ))
             })?;
             let addresses = tls.addresses().into_iter().map(|address| address.to_string());

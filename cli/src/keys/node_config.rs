@@ -39,7 +39,7 @@ pub(crate) fn parse_host(text: &str) -> Result<Host, String> {
     };
     match format!("{host}:1").parse::<HostPort>() {
         Ok(address) if !address.is_unspecified() => Ok(Host(host)),
-        _ => Err("expected the address of a server without a port, such as 10.0.0.1".to_owned()),
+        _ => Err("expected the address of a host without a port, such as 10.0.0.1".to_owned()),
     }
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn node_config(host: &Host, cluster: &str, id: u64, members: &str) ->
 id = {id}
 
 [security]
-# The folder with the keys of this node, relative to this file.
+# The directory with the identity of this node, relative to this file.
 identity = "."
 
 [listen]
@@ -67,9 +67,9 @@ admin = "{any}:{ADMIN_PORT}"
 advertise-client = "tcp://{client}"
 advertise-raft = "tcp://{raft}"
 advertise-admin = "{admin}"
-# Opens a port for probes and Prometheus. It needs no key, and serves only /livez, /readyz and /metrics.
+# Opens a port for probes and Prometheus. It needs no identity, and serves only /livez, /readyz and /metrics.
 # health = "{any}:{HEALTH_PORT}"
-# Opens the HTTP API, for clients in any language. It uses TLS, and clients need their key.
+# Opens the HTTP API, for clients in any language. It uses TLS, and clients need their token.
 # http = "{any}:{HTTP_PORT}"
 
 [cluster]

@@ -13,7 +13,7 @@ pub(crate) struct ConfigSourceArgs {
     /// Configuration file; environment variables (QUORATE_TABLE__KEY) override it
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Allow addresses that other computers can reach, without encryption
+    /// Allow addresses that other hosts can reach, without encryption
     #[arg(long)]
     insecure: bool,
 }

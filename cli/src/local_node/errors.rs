@@ -14,7 +14,7 @@ use crate::module_file::admission;
 /// Advice if the engine for modules cannot start.
 pub(crate) const ENGINE_HINT: &str = "check that the address space has no limit (ulimit -v), that\n\
      executable memory is allowed (MemoryDenyWriteExecute= of systemd, execmem of SELinux),\n\
-     and that the processor is x86-64 or AArch64";
+     and that the CPU is x86-64 or AArch64";
 
 /// Converts the error of a node that did not start. See [`node_error`] for `data_dir`.
 pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> CliError {
@@ -22,7 +22,7 @@ pub(crate) fn start_error(error: &StartError, data_dir: Option<&Path>) -> CliErr
         StartError::Bind { .. } => {
             CliError::new(Exit::REFUSED, Slug::CannotListen, error.to_string()).hint(
                 "another process uses the port (`ss -ltnp` shows it), or the address does not\n\
-                 belong to this computer",
+                 belong to this machine",
             )
         }
         StartError::Identity(error) => CliError::input(error.to_string()).hint(error.hint),

@@ -122,13 +122,13 @@ pub(crate) fn hint(code: &str) -> &'static str {
         "module-feature" => "build it without `-C target-feature`",
         "module-component" | "module-text" | "module-not-wasm" | "module-truncated"
         | "module-empty" | "module-invalid" => {
-            "use a file that `cargo build --target wasm32-unknown-unknown` created"
+            "use the file that `quorate module build` writes to target/"
         }
         "module-export" | "module-abi" | "module-manifest" => {
-            "quorate-guest creates the exports and the manifest; docs/internals/module-abi.md lists them"
+            "both libraries create the exports and the manifest; docs/internals/module-abi.md lists them"
         }
         "module-stack" | "module-memory" => {
-            "build.rs passes these sizes to the linker; copy it from a crate of `quorate new`"
+            "in Rust, build.rs passes these sizes to the linker; copy it from a crate of `quorate new`"
         }
         _ => "docs/internals/module-abi.md lists the rules for modules",
     }

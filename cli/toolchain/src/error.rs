@@ -56,7 +56,7 @@ pub enum Error {
         source: io::Error,
     },
     /// There is no folder for downloads.
-    #[error("there is no cache folder: neither XDG_CACHE_HOME nor HOME is set")]
+    #[error("there is no cache directory: neither XDG_CACHE_HOME nor HOME is set")]
     NoCacheFolder,
     /// A download would be necessary, but the caller does not allow it.
     #[error("{missing} is not installed, and nothing may be downloaded")]

@@ -316,7 +316,7 @@ impl IdempotencyKey {
         let key = text.strip_prefix('"').and_then(|key| key.strip_suffix('"')).unwrap_or(text);
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             let detail =
-                format!("Idempotency-Key is not a text of 1 to {KEY_BYTES_MAX} characters");
+                format!("Idempotency-Key is not a string of 1 to {KEY_BYTES_MAX} characters");
             return Err(Problem::invalid(detail));
         }
         // The client repeats a command with the key that this or another node has made.

@@ -28,7 +28,7 @@ pub(crate) const SECOND_CLUSTER_FILE: &str = "second-cluster";
 
 /// The reason why a node with [`SECOND_CLUSTER_FILE`] does not run.
 pub(crate) const SECOND_CLUSTER: &str = "this node began with an empty data directory, but a running \
-    cluster has a member at its address. Put the data directory of this member back, or start this server \
+    cluster has a member at its address. Put the data directory of this member back, or start this node \
     with an empty one and a token of `quorate cluster token --replaces`";
 
 /// Refuses a data directory that a node must not start with.

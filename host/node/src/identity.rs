@@ -344,7 +344,7 @@ impl TlsFiles {
             let names = names.join(", ");
             let node = node.map_or_else(|| "a node".to_owned(), |node| format!("node {node}"));
             let problem = format!("this is {node}, but the certificate is for {names}");
-            return fail(problem, "copy the folder of this node again");
+            return fail(problem, "copy the directory of this node again");
         }
         let now = UnixTime::since_unix_epoch(Duration::from_micros(now_us));
         let Err(error) = tls.check(now) else {
@@ -358,7 +358,7 @@ impl TlsFiles {
             // The clock may be wrong only for a moment after the start of the server.
             CertificateError::NotValidYetContext { .. } => {
                 tracing::warn!(
-                    "the certificate is not valid yet: is the clock of this server right?"
+                    "the certificate is not valid yet: is the clock of this host right?"
                 );
                 Ok(tls)
             }

@@ -21,7 +21,7 @@ use crate::terminal::output::print_result;
 pub(crate) const HELP: &str = "\
 The new node first copies the data. It gets a vote as soon as this makes the number of voters odd.
 With --replaces it takes the place of another node, which may be dead. With --ca and --address, the
-command also writes the keys and the configuration of the new node.
+command also writes the identity and the configuration of the new node.
 
 Examples:
   quorate cluster token --ca prod --address 10.0.0.4
@@ -33,10 +33,10 @@ pub(crate) struct TokenArgs {
     /// Node that leaves when the new one can vote
     #[arg(long, value_name = "NODE")]
     replaces: Option<u64>,
-    /// Folder from `quorate identity new`, in which the folder of the new node is created
-    #[arg(long, value_name = "FOLDER", requires = "address")]
+    /// Directory from `quorate identity new`, in which that of the new node is created
+    #[arg(long, value_name = "DIR", requires = "address")]
     ca: Option<PathBuf>,
-    /// Address of the new server, without a port
+    /// Address of the new host, without a port
     #[arg(long, value_name = "HOST", requires = "ca", value_parser = parse_host)]
     address: Option<Host>,
 }
@@ -97,8 +97,8 @@ fn check_authority(cluster: &ClusterFolder, ca: &Path) -> Result<()> {
     if cluster.is_trusted_by(&identity.folder)? {
         return Ok(());
     }
-    Err(CliError::input(format!("--ca {} has the keys of another cluster", ca.display()))
-        .hint(format!("name the directory in which {} was made", identity.folder.display())))
+    Err(CliError::input(format!("--ca {} has the identities of another cluster", ca.display()))
+        .hint(format!("name the directory in which {} was generated", identity.folder.display())))
 }
 
 /// Refuses the address of a member that runs, unless the new node replaces this member.
@@ -117,7 +117,7 @@ async fn check_address(
             let node = member.id;
             let text = format!("node {node} runs at {address}");
             return Err(CliError::new(Exit::REFUSED, Slug::MembersRefused, text)
-                .hint(format!("name the address of the new server, or add --replaces {node}")));
+                .hint(format!("name the address of the new host, or add --replaces {node}")));
         }
     }
     Ok(())
@@ -128,12 +128,12 @@ impl InvitedNode {
         let Invitation { join, valid_until, .. } = &self.invitation;
         match &self.folder {
             Some(folder) => format!(
-                "{} has the keys and the configuration of the new node.\n\
-                 Copy it to the new server, and start the node before {valid_until}.",
+                "{} has the identity and the configuration of the new node.\n\
+                 Copy it to the new host, and start the node before {valid_until}.",
                 folder.display()
             ),
             None => format!(
-                "On the new server, with an empty data directory (for one node, until {valid_until}):\n  \
+                "On the new host, with an empty data directory (for one node, until {valid_until}):\n  \
                  quorate serve --config quorate.toml --join {join}\n\
                  If systemd starts the node, write this into the table [cluster] of its quorate.toml:\n  \
                  join = \"{join}\""

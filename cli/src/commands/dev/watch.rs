@@ -161,15 +161,15 @@ impl<'a, P: Project> Watch<'a, P> {
         self.report(&match error.slug() {
             Slug::ModuleMigrationFailed => error.hint(
                 "to keep the data, correct the migration or the index, or first correct the rows with a\n\
-                 command of the running module (docs/run/deploy.md)",
+                 command of the running module (docs/build/migrations.md)",
             ),
             Slug::ModuleStateVersion => error.hint(
-                "to keep the data, add a migration from the running state version (docs/run/deploy.md)",
+                "to keep the data, add a migration from the running state version (docs/build/migrations.md)",
             ),
-            Slug::ModuleLosesData => error.hint("to keep the data, change the code as above (docs/run/deploy.md)"),
+            Slug::ModuleLosesData => error.hint("to keep the data, change the code as above (docs/build/migrations.md)"),
             _ => error.hint(
                 "the data does not fit the new code. To keep the data, change the code, or increase the\n\
-                 state version and write a migration (docs/run/deploy.md)",
+                 state version and write a migration (docs/build/migrations.md)",
             ),
         });
         if self.options.yes {

@@ -74,7 +74,7 @@ pub(crate) fn problem(report: &DryRunReport) -> Option<CliError> {
         && report.transition == Transition::None
     {
         let text = format!("the data does not fit the active module: {error}");
-        let hint = "to repair an index, deploy a new build (docs/run/deploy.md, \"Find and repair an index\")";
+        let hint = "to repair an index, deploy a new build (docs/build/migrations.md, \"Find and repair an index\")";
         return Some(
             CliError::new(Exit::MODULE_REJECTED, Slug::ModuleDataUnreadable, text).hint(hint),
         );

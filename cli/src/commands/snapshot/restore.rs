@@ -81,7 +81,7 @@ impl Restore {
                 "cannot restore {what}: this is not node {first}, the first in [cluster.peers]"
             );
             return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(format!(
-                "restore on one server only: on node {first}, or here with only this server in \
+                "restore on one host only: on node {first}, or here with only this host in \
                  [cluster.peers]. Then add the others with `quorate cluster token`"
             )));
         }

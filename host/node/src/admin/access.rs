@@ -87,20 +87,20 @@ impl Operator {
             Rights::Backup if is_for_backup(request) => return Ok(()),
             Rights::Backup => (
                 format!("{name} may only make backups"),
-                "use the identity of an admin; `quorate identity operator` makes one",
+                "use the identity of an operator without --viewer or --backup",
             ),
             Rights::Everything | Rights::Read if reads_all_data(request) => (
                 format!("{name} may look at the cluster, but not read its data or its log"),
-                "use the identity of an admin; `quorate identity operator` makes one",
+                "use the identity of an operator without --viewer or --backup",
             ),
             Rights::Everything | Rights::Read if !is_change(request) => return Ok(()),
             Rights::Everything | Rights::Read => (
                 format!("{name} may look, but not change anything"),
-                "use the identity of an admin; `quorate identity operator` makes one",
+                "use the identity of an operator without --viewer or --backup",
             ),
             Rights::Nothing => (
                 format!("the certificate is that of {name}, and not that of an operator"),
-                "`quorate identity operator` makes an identity for this",
+                "`quorate identity operator` generates an identity for this",
             ),
         };
         Err(HttpError::new(StatusCode::FORBIDDEN, ErrorCode::NotAllowed, message).hint(hint))

@@ -111,7 +111,7 @@ fn listen(config: &Config, check: &mut Check) {
     for (at, (key, address)) in bound.iter().enumerate() {
         if !address.ip().is_loopback() && !is_allowed && *key != HEALTH {
             let message =
-                format!("{key} is {address}, which other servers can reach without encryption");
+                format!("{key} is {address}, which other hosts can reach without encryption");
             let hint = "make an identity with `quorate identity`, and set `security.identity`. On a \
                         network that you trust, `listen.insecure = true` or `--insecure` allows it";
             check.fail(&[key], message, hint);

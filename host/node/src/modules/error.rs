@@ -210,7 +210,7 @@ impl Error {
             }
             Self::NoMigration { .. } => {
                 "add a migration from the data's state version to the new module, or for a rollback one \
-                 back from the active module (docs/run/deploy.md)"
+                 back from the active module (docs/build/migrations.md)"
             }
             Self::DataUnreadable(_) => "the option `skip-data-check` activates it anyway",
             Self::LosesData(_) => "the option `accept` lists the places that may change",

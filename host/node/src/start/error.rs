@@ -82,21 +82,21 @@ pub enum StartError {
     NotInvited { reason: String },
     /// The cluster goes on without this node.
     #[error(
-        "this node was removed from the cluster. To use the server again, start it with an empty data \
+        "this node was removed from the cluster. To use the host again, start it with an empty data \
          directory and a token of `quorate cluster token`"
     )]
     Removed,
     /// A member has begun a new cluster with its data.
     #[error(
         "`quorate repair quorum` has made node {node} the first node of another cluster, which replaces \
-         this one. To add this server to it, start it with an empty data directory and a token of \
+         this one. To add this host to it, start it with an empty data directory and a token of \
          `quorate cluster token`. If the repair was a mistake, stop node {node} and start this node again"
     )]
     Superseded { node: NodeId },
     /// The data directory is empty, and the node may not form a cluster.
     #[error(
         "the data directory has no data, and cluster.form is false. Put the data directory back, restore \
-         a snapshot, or start this server with a token of `quorate cluster token --replaces`"
+         a snapshot, or start this node with a token of `quorate cluster token --replaces`"
     )]
     NoData,
     /// An earlier process has left a marker that this data directory must not be used.

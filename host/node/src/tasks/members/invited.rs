@@ -47,7 +47,7 @@ impl Members {
             }
             Some(_) => {
                 return refuse(
-                    "another server has joined with this token, or this one has lost its data",
+                    "another host has joined with this token, or this one has lost its data",
                 );
             }
             None if planned.join_until_us < self.passed_us() => {
