@@ -1,4 +1,5 @@
 // Follows docs/start/typescript.md. A block of code goes into the file that its first line names.
+// The modules of the README and of docs/build/ are built beside it.
 
 import assert from "node:assert/strict";
 import { appendFileSync, cpSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -39,6 +40,11 @@ test("the code of the manual compiles, and passes its tests", () => {
     } else {
       appendFileSync(join(project, file), code);
     }
+  }
+  const pages = ["data", "jobs", "migrations", "users"].map((page) => `docs/build/${page}.md`);
+  const text = ["README.md", ...pages].map((page) => readFileSync(inRepository(page), "utf8")).join("");
+  for (const { 1: code = "", index } of text.matchAll(/^```ts\n(import .*?)^```/gms)) {
+    writeFileSync(join(project, `tests/modules/example-${index}.ts`), code);
   }
   const tests = manual.match(/^test\(/gm)?.length;
   assert.match(

@@ -1,4 +1,4 @@
-// The table "What differs from ordinary JavaScript" of docs/start/typescript.md, and the access of users.
+// The table "What differs from Node.js" of docs/reference/javascript.md, and the access of users.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";

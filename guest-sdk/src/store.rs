@@ -61,7 +61,9 @@ use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
 /// Runs the examples of the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/build/data.md")]
-#[doc = include_str!("../../docs/run/deploy.md")]
+#[doc = include_str!("../../docs/build/jobs.md")]
+#[doc = include_str!("../../docs/build/migrations.md")]
+#[doc = include_str!("../../docs/build/users.md")]
 struct Manual;
 
 mod sealed {

@@ -1,4 +1,4 @@
-# Alerts for Quorate clusters. docs/reference/metrics.md has the scrape configuration.
+# Alerts for Quorate clusters. docs/run/monitoring.md has the scrape configuration.
 # Each cluster needs a job of its own, with a name that begins with "quorate".
 # The name of the job for its backup begins with "backup-quorate".
 

@@ -1,5 +1,5 @@
 //! Scripts that test a module: one step per line, with its expected result
-//! (docs/build/testing.md).
+//! (docs/reference/scripts.md).
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -23,7 +23,8 @@ fn pages() -> Vec<PathBuf> {
 
 /// Returns all documents, with their text.
 fn manual() -> impl Iterator<Item = (PathBuf, String)> {
-    let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md"].map(|name| root().join(name));
+    let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"];
+    let top = top.map(|name| root().join(name));
     pages().into_iter().chain(top).map(|path| (path.clone(), fs::read_to_string(path).unwrap()))
 }
 
@@ -92,5 +93,16 @@ fn named_source_files_exist() {
             let is_ours = root().join(path.split('/').next().unwrap()).is_dir();
             assert!(!is_ours || root().join(path).exists(), "{} names {path}", document.display());
         }
+    }
+}
+
+/// The page of commands has all help texts.
+#[test]
+fn manual_uses_the_usual_words() {
+    let unusual = [" computer", " folder", "<folder>", " processor", "make the keys", "lock out"];
+    for (document, text) in manual() {
+        let text = text.to_lowercase().replace('\n', " ");
+        let found = unusual.iter().find(|words| text.contains(**words));
+        assert_eq!(found, None, "{}", document.display());
     }
 }

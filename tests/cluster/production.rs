@@ -1,4 +1,4 @@
-//! Installs the Debian package, and runs the commands of docs/run/production.md and docs/run/security.md.
+//! Installs the Debian package, and runs the commands of the pages in docs/run/.
 
 mod backup;
 mod packages;
@@ -27,7 +27,7 @@ struct Site {
     folder: TempDir,
 }
 
-/// Repeats `quorate cluster status` until it shows no problem, as people do.
+/// Repeats `quorate cluster status` until it shows no problem, or ends the script.
 const REPEAT_STATUS: &str = r#"
 quorate() {
     for _ in {1..90}; do
@@ -35,7 +35,7 @@ quorate() {
         [ "$*" = "cluster status" ] || return
         sleep 1
     done
-    return 1
+    exit 1
 }
 "#;
 
@@ -121,13 +121,20 @@ fn debian_package_keeps_configuration_and_data() {
     site.run(site.servers.bash(1, &script));
 }
 
-/// Returns the shell commands of a section. `exports` gets those that also apply to later sections.
+/// Returns the shell commands of a section, which also write its blocks with `file=NAME`. `exports` gets those
+/// that also apply to later sections.
 fn commands(page: &str, title: &str, exports: &mut String) -> String {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
     let page = fs::read_to_string(page).unwrap();
     let (_, section) = page.split_once(&format!("\n## {title}\n")).unwrap();
     let section = section.split("\n## ").next().unwrap();
-    let blocks = section.split("\n```sh\n").skip(1).map(|rest| rest.split("\n```").next().unwrap());
+    let blocks = section.split("\n```").skip(1).step_by(2).filter_map(|block| {
+        let (kind, text) = block.split_once('\n')?;
+        match kind.split_once(" file=") {
+            Some((_, file)) => Some(format!("cat > {file} <<'END'\n{text}\nEND")),
+            None => (kind == "sh").then(|| text.to_owned()),
+        }
+    });
     let commands = blocks.collect::<Vec<_>>().join("\n");
     assert!(!commands.is_empty(), "{title} has no commands");
     let script = format!("{exports}{commands}");
@@ -142,22 +149,22 @@ fn commands(page: &str, title: &str, exports: &mut String) -> String {
 #[ignore = "soak"]
 fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
     let Some(site) = Site::create(4) else { return };
-    let mut exports = String::new();
+    let mut exports = format!("PACKAGE=quorate_{}_amd64.deb\n", VERSIONS[1]);
     let mut run_section = |page, title| site.operate(&commands(page, title, &mut exports));
     run_section("run/production.md", "Start the cluster");
     thread::scope(|scope| {
         let (running, stop) = channel();
         let site = &site;
         let writer = scope.spawn(move || {
-            let client = connect(&site.servers, &site.folder.path().join("orders/admin"));
+            let client = connect(&site.servers, &site.folder.path().join("prod/admin"));
             write_until(&client, &stop, &Mutex::default());
         });
-        run_section("run/production.md", "Save a single snapshot");
+        run_section("run/backup.md", "Save a single snapshot");
+        run_section("run/upgrade.md", "Upgrade the nodes");
         site.run(site.servers.bash(3, "ip link set eth0 down"));
-        run_section("run/production.md", "Replace a node");
-        run_section("run/production.md", "Upgrade Quorate");
+        run_section("run/nodes.md", "Replace a node");
         site.operate(
-            "(quorate cluster token --ca orders --address 10.0.0.1 --identity orders/admin \
+            "(quorate cluster token --ca prod --address 10.0.0.1 --identity prod/admin \
              --endpoints tcp://10.0.0.1:7400 || true) 2>&1 | grep 'node 1 runs at 10.0.0.1'",
         );
         run_section("run/security.md", "Reach all nodes");
@@ -167,4 +174,29 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
         drop(running);
         writer.join().unwrap();
     });
+}
+
+#[test]
+#[ignore = "soak"]
+fn bank_in_typescript_serves_a_user_through_nginx_after_a_backup_and_a_migration() {
+    let Some(site) = Site::create(6) else { return };
+    let variables = backup::variables() + "QUORATE_ARCHIVE=/var/lib/quorate-backup\n";
+    fs::write(site.folder.path().join("backup.env"), variables).unwrap();
+    // The network of the servers reaches no registry.
+    let new = "bin/quorate new bank --template ledger --language ts
+        npm --prefix bank install; npm --prefix bank/web install";
+    let mut create = Command::new("bash");
+    create.args(["-ec", new]).current_dir(&site.folder);
+    site.run(create);
+    let titles = include_str!("../../docs/run/production.md").lines();
+    let titles = titles.filter_map(|line| line.strip_prefix("## "));
+    let steps: String = titles
+        .take_while(|title| *title != "Before you rely on it")
+        .map(|title| commands("run/production.md", title, &mut String::new()) + "\n")
+        .collect();
+    let steps = steps
+        .replace("[users]\n", "[users]\nkeys = \"/jwks.json\"\n")
+        // A debug build compiles slowly.
+        .replace("module deploy ", "module deploy --wait 4m --timeout 10m ");
+    site.operate(&format!("{}{steps}check_bank", include_str!("production/bank.sh")));
 }

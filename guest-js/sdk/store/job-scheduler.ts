@@ -1,4 +1,4 @@
-// Gives jobs to workers, and takes them back (docs/call/work-queue.md, "Assignment").
+// Gives jobs to workers, and takes them back (docs/build/jobs.md, "Assignment").
 
 import { byteLength, fromUuid, toUuid, truncate } from "../bytes.ts";
 import { type Context, type Ignored, synchronous } from "../context.ts";

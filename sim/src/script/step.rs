@@ -1,4 +1,4 @@
-//! The steps of a script, as JSON (docs/build/testing.md).
+//! The steps of a script, as JSON (docs/reference/scripts.md).
 
 use std::collections::BTreeMap;
 use std::fmt;

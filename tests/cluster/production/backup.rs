@@ -78,7 +78,7 @@ fn seaweedfs() -> Result<PathBuf> {
 }
 
 /// Returns the `backup.env` of the manual, for the S3 server of the test.
-fn variables() -> String {
+pub(super) fn variables() -> String {
     let page = include_str!("../../../docs/run/production.md");
     let file = page.split("```ini\n").nth(1).unwrap().split("```").next().unwrap();
     let file = file.replace("_ID=...", "_ID=backup").replace("_KEY=...", "_KEY=secret");
@@ -136,7 +136,7 @@ fn destroyed_cluster_returns_from_s3_to_the_entry_before_a_mistake() {
         let (_running, stop) = channel::<()>();
         let (site, acknowledged) = (&site, &acknowledged);
         scope.spawn(move || {
-            let client = connect(&site.servers, &site.folder.path().join("orders/admin"));
+            let client = connect(&site.servers, &site.folder.path().join("prod/admin"));
             for number in (1..).take_while(|_| stop.try_recv() == Err(TryRecvError::Empty)) {
                 client.call_bytes(kv::set(&format!("key-{number}"), "load")).unwrap();
                 acknowledged.store(number, Ordering::Relaxed);

@@ -109,7 +109,10 @@ fn first_call(dev: &str, check: &str) -> String {
 fn package_works(kind: &str, tools: &[&str], title: &str, licenses: &str) {
     let Some(machine) = Machine::with_package(kind, tools) else { return };
     let dev = section("start/install.md", "Try it");
-    assert!(readme().contains(dev.trim()), "the README begins with another command than {dev}");
+    assert!(
+        readme().contains(&dev.replace("quorate", "quorate --")),
+        "the README begins with another command than {dev}"
+    );
     let first_call = first_call(&dev, "check_no_wrapper");
     machine.run(
         &section("start/install.md", title),

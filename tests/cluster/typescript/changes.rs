@@ -71,7 +71,8 @@ async fn renamed_field_is_refused_on_each_way_until_it_has_an_alias() {
     let checked: serde_json::Value = succeeded(&mut project.quorate(&checked)).parse().unwrap();
     let path = format!("/v1/modules/{}/activate", checked["sha256"].as_str().unwrap());
     let mut curl = Command::new("curl");
-    curl.args(["--silent", "--noproxy", "*", "--json", r#"{"wait-ms":30000}"#]);
+    curl.args(["--silent", "--noproxy", "*", "-d", r#"{"wait-ms":30000}"#]);
+    curl.args(["-H", "Content-Type: application/json"]);
     let refusal = succeeded(curl.arg(format!("http://{}{path}", cluster.admin_address(leader))));
     assert!(refusal.contains("module-loses-data") && refusal.contains("cards.remark"), "{refusal}");
 

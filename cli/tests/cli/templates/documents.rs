@@ -1,4 +1,4 @@
-//! Runs the shell commands of README.md, docs/start/example.md and docs/start/rust.md.
+//! Runs the shell commands of docs/start/rust.md.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -8,6 +8,8 @@ use std::process::{Command, Output, Stdio};
 use quorate_tests::free_ports;
 
 use super::{CrateDir, has_no_compiler, quorate, succeeded, target_dir};
+
+const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
 
 /// Gives the cluster free ports, and commands more time.
 const PRELUDE: &str = r#"
@@ -47,11 +49,6 @@ fn code_blocks(document: &str) -> Vec<CodeBlock> {
         }
     }
     blocks
-}
-
-fn document(name: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name);
-    fs::read_to_string(path).unwrap()
 }
 
 /// Joins the code blocks to one script. New crates use the shared target directory.
@@ -114,7 +111,8 @@ fn walkthrough_works() {
     if !can_build(&dir, "the walkthrough") {
         return;
     }
-    let steps = script(&document("docs/start/rust.md"))
+    let steps = script(TUTORIAL)
+        .replacen("quorate dev --watch", "", 1)
         .replacen("quorate module deploy v2.wasm", "start_users\nquorate module deploy v2.wasm", 1)
         .replacen("quorate module rollback", "sleep 1\nquorate module rollback", 1);
     let script = format!("{}{steps}check_users\ntamper\n", include_str!("walkthrough.sh"));
@@ -125,31 +123,6 @@ fn walkthrough_works() {
     assert!(stdout.contains("migration by the new module"), "{stdout}");
     let version_2 = stdout.lines().any(|line| line.starts_with(r#"{"value":"#));
     assert!(version_2, "{stdout}");
-}
-
-#[test]
-#[ignore = "soak"]
-fn example_of_a_module_works() {
-    let dir = CrateDir::lock("modules");
-    if !can_build(&dir, "the example in docs/start/example.md") {
-        return;
-    }
-    let output = bash(&dir.folder, &script(&document("docs/start/example.md")));
-    let stdout = succeeded("docs/start/example.md", &output);
-    assert!(stdout.contains("borrower_gets_an_email_after_a_week ... ok"), "{stdout}");
-    assert!(stdout.contains("loans_of_version_1_are_migrated ... ok"), "{stdout}");
-    assert!(stdout.contains("tools.wasm: admitted"), "{stdout}");
-}
-
-#[test]
-fn module_of_the_readme_is_a_part_of_the_counter() {
-    let blocks = code_blocks(&document("README.md"));
-    let module = blocks.iter().find(|block| block.kind == "rust").unwrap();
-    let counter = document("modules/built-in/counter/src/lib.rs");
-    let mut lines = counter.lines();
-    for shown in module.text.lines() {
-        assert!(lines.any(|line| line.starts_with(shown)), "the counter lacks {shown:?}");
-    }
 }
 
 /// `printed N TEXT` waits until `quorate dev` has printed N lines that start with TEXT.
@@ -166,19 +139,15 @@ printed() {
 
 #[test]
 #[ignore = "soak"]
-fn readme_replaces_a_module() {
+fn tutorial_replaces_a_module_when_it_is_saved() {
     let dir = CrateDir::lock("readme");
-    if !can_build(&dir, "the commands of the README") {
+    if !can_build(&dir, "the first commands of the tutorial") {
         return;
     }
-    let readme = document("README.md");
-    // The CLI is already built, the tests of the packages run the built-in counter, and the cluster needs no
-    // second shell.
-    let start = script(&readme)
-        .replacen("cargo install --locked --path cli", "", 1)
-        .replacen("quorate dev --module counter", "", 1)
-        .replacen("quorate dev --watch", "quorate dev --watch --offline > ../dev.log &", 1);
-    let blocks = code_blocks(&readme);
+    let (first_part, _) = TUTORIAL.split_once("## Deploy it").unwrap();
+    // The cluster needs no second shell.
+    let start = script(first_part).replace("--watch", "--watch --offline > ../dev.log &");
+    let blocks = code_blocks(first_part);
     let console = blocks.iter().find(|block| block.kind == "console").unwrap();
     let (call, response) = console.text.strip_prefix("$ ").unwrap().split_once('\n').unwrap();
     let call = call.replace(":7450", ":$((PORT + 50))");
@@ -191,7 +160,7 @@ fn readme_replaces_a_module() {
         echo \"second: $({call})\"
         cargo run --quiet --package counter-client -- \"$QUORATE_ENDPOINTS\"\n"
     );
-    let stdout = succeeded("README.md", &bash(&dir.folder, &script));
+    let stdout = succeeded("docs/start/rust.md", &bash(&dir.folder, &script));
     assert!(stdout.contains(&format!("first: {response}")), "{stdout}");
     // The data has stayed, and the new code answers.
     assert!(stdout.contains("second: 100\n"), "{stdout}");

@@ -161,7 +161,7 @@ enum Untagged {
 }
 
 impl Any {
-    /// Returns true if JSON, or else postcard, can keep the value. These are the rules of docs/build/data.md.
+    /// Returns true if JSON, or else postcard, can keep the value. These are the rules of docs/reference/rust.md.
     fn is_kept(&self, is_json: bool) -> bool {
         match self {
             Self::F64(number) => !is_json || number.is_finite(),

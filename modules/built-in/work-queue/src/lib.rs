@@ -11,7 +11,7 @@
 //! The queries are `{"job":{"job":7}}`, `{"jobs":{"after":7}}`, `{"failed":{"after":7}}` and `"totals"`.
 //!
 //! The collection [`Jobs`] does most of the work, and describes the workers. This module adds commands
-//! and queries, and keeps the results. docs/call/work-queue.md describes the guarantees.
+//! and queries, and keeps the results. docs/build/jobs.md describes the guarantees.
 
 mod compat;
 
