@@ -50,8 +50,8 @@ Keeps an archive of its recent past, so `quorate backup history` needs no --from
 
 With --watch, run it in the directory of a module. Each saved file is then built and deployed over
 the data, and the clients that Cargo.toml or package.json names are generated again
-(docs/call/typed-clients.md). If the data does not fit the new code, the command offers to start empty;
---yes accepts that in advance.
+(docs/call/typed-clients.md). If the data does not fit the new code, the command offers to start
+empty; --yes accepts that in advance.
 
 Examples:
   quorate dev

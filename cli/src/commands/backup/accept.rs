@@ -9,8 +9,8 @@ use crate::terminal::confirm::confirm;
 use crate::terminal::output::print_result;
 
 pub(crate) const HELP: &str = "\
-A gap fails `quorate backup verify` and raises an alert until the retention has passed over it. After
-this command, only new gaps do. `quorate backup run` notices it within ten minutes.
+A gap fails `quorate backup verify` and raises an alert until the retention has passed over it.
+After this command, only new gaps do. `quorate backup run` notices it within ten minutes.
 
 Examples:
   quorate backup accept --from s3://backups/orders";

@@ -22,7 +22,8 @@ Replays the log from the last snapshot before the entry, and compares the hash o
 cluster's. Without an option, extracts the newest entry. Needs up to three times the size of the
 data in TMPDIR.
 
-`quorate data list --snapshot` shows the file, and `quorate snapshot restore` starts a cluster with it.
+`quorate data list --snapshot` shows the file, and `quorate snapshot restore` starts a cluster with
+it.
 
 Examples:
   quorate backup extract --from s3://backups/orders newest.snapshot

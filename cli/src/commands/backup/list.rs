@@ -13,8 +13,8 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
-Each row is a span in which the state of every entry can be extracted. A restore begins
-a new timeline, and so do disks that were put back. Gaps are listed below. Reads only the names of the
+Each row is a span in which the state of every entry can be extracted. A restore begins a new
+timeline, and so do disks that were put back. Gaps are listed below. Reads only the names of the
 objects; `quorate backup verify` checks their content.
 
 Examples:

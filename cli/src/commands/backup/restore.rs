@@ -15,8 +15,8 @@ use crate::terminal::output::print_result;
 pub(crate) const HELP: &str = "\
 Rebuilds the state as `quorate backup extract` does, and writes it to the data directory of the
 configuration, which must be empty. Without an option, restores the newest entry. This node is then
-the only member of a new cluster. With its old configuration and identity, all clients and the backup
-keep their keys.
+the only member of a new cluster. With its old configuration and identity, all clients and the
+backup keep their keys.
 
 Stop all old nodes first. Run the command on one host only, as the user of the node.
 

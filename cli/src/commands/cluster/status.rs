@@ -21,9 +21,9 @@ use crate::options::GlobalArgs;
 use crate::terminal::output::{format_table, print_result};
 
 pub(crate) const HELP: &str = "\
-Asks all endpoints and all members. Exit code 5 if there is a problem, such as no leader, a node that
-does not answer or still copies the data, or nodes of different clusters. A role with `?` means that
-the node has lost contact.
+Asks all endpoints and all members. Exit code 5 if there is a problem, such as no leader, a node
+that does not answer or still copies the data, or nodes of different clusters. A role with `?` means
+that the node has lost contact.
 
 The last lines say which times the backup can restore, and when that was verified. They do not
 change the exit code.

@@ -21,8 +21,9 @@ The module becomes active at one log index, when all nodes have compiled it. Cli
 You can repeat an interrupted deploy. If the module is already active, nothing happens.
 
 If clients of the active module would not work with the new one, the command says what breaks, and
-deploys it only with --break-clients. A module that would lose or reinterpret stored data is deployed
-only with --accept for each place, and one that cannot read the data only with --skip-data-check.
+deploys it only with --break-clients. A module that would lose or reinterpret stored data is
+deployed only with --accept for each place, and one that cannot read the data only with
+--skip-data-check.
 
 Modes:
   auto       upgrade a module of the same name and keep its data, or install into an empty cluster

@@ -17,9 +17,9 @@ use crate::terminal::input::read_text;
 use crate::terminal::output::{log_to_stderr, print, print_json, print_result};
 
 pub(crate) const HELP: &str = "\
-Runs the module in a simulator with virtual time, every step twice. docs/reference/scripts.md explains
-the steps of a script. Exit code 1 at the first unexpected result, 6 if a node would reject the
-module.
+Runs the module in a simulator with virtual time, every step twice. docs/reference/scripts.md
+explains the steps of a script. Exit code 1 at the first unexpected result, 6 if a node would reject
+the module.
 
 Examples:
   quorate module run counter.wasm --script counter.jsonl
