@@ -33,9 +33,21 @@ struct Dated {
     remark: Option<String>,
 }
 
+#[derive(Serialize, Deserialize)]
+struct Labelled {
+    title: String,
+    #[serde(default = "default_label")]
+    label: String,
+}
+
+fn default_label() -> String {
+    "keep me".to_owned()
+}
+
 const CARDS: Map<u32, Card> = Map::new("cards");
 const TITLES: Map<u32, Title> = Map::new("cards");
 const RANKED: Map<u32, Ranked> = Map::new("cards");
+const LABELLED: Map<u32, Labelled> = Map::new("cards");
 const DATED: Map<u32, Dated> = Map::new("cards");
 const SIGNED_CARDS: Map<i32, Card> = Map::new("cards");
 const SIGNED_NOTES: Map<i32, Card> = Map::new("notes");
@@ -153,6 +165,7 @@ version!(Shortening(state_version = 2, collections(TITLES, IDS, MAILS)) REMINDER
         TITLES.migrate(cx, |old: Title| Title { title: old.title.to_uppercase() })
     }
 });
+version!(WithLabel(collections(LABELLED, IDS, MAILS)) REMINDERS {});
 version!(Reusing(collections(CARDS, IDS)) {});
 version!(Timed(collections(TIMES)) {
     #[command]
@@ -268,6 +281,12 @@ fn dropped_data_does_not_come_back_under_its_name() {
     let dropped = || filled().upgrade_to::<Dropping>(b"").unwrap();
     assert_eq!(changes(&refusal::<_, Reusing>(dropped())), expected);
     dropped().upgrade_to::<First>(b"").unwrap();
+}
+
+#[test]
+fn new_field_with_an_equal_default_is_no_alias() {
+    let refusal = refusal::<_, WithLabel>(filled());
+    assert!(refusal.contains("cards.remark: the new module lacks this field"), "{refusal}");
 }
 
 #[test]

@@ -26,6 +26,7 @@ use quorate_core::{query, stored_modules};
 use change::{Cause, Finding};
 pub use change::{DataChange, unreadable_hint};
 use description::Collection;
+use entries::Entry;
 use rows::RowComparison;
 use version::Version;
 
@@ -246,8 +247,8 @@ impl Pair<'_> {
             return Ok(Vec::new());
         }
         if old.name != new.name {
-            let row = first_row(after, new)?.unwrap_or_default();
-            let key = self.compare_key(old, new, &row.0)?;
+            let key = first_row(after, new)?.map(|(key, _)| key).unwrap_or_default();
+            let key = self.compare_key(old, new, &key)?;
             return Ok(key.into_iter().chain(compare_value(old, new)).collect());
         }
         // The preparation of an index has removed the entries that it found under its name.
@@ -310,10 +311,10 @@ impl Pair<'_> {
 }
 
 /// Returns the first row of a collection, with its key after the prefix.
-fn first_row(state: &dyn StateView, of: &Collection) -> Result<Option<(Vec<u8>, Vec<u8>)>, Fault> {
+fn first_row(state: &dyn StateView, of: &Collection) -> Result<Option<Entry>, Fault> {
     let prefix = of.rows_prefix();
     let first = entries::first(state, &prefix)?;
-    Ok(first.map(|(key, value)| (key[prefix.len()..].to_vec(), value.to_vec())))
+    Ok(first.map(|(key, value)| (key[prefix.len()..].to_vec(), value)))
 }
 
 fn compare_value(old: &Collection, new: &Collection) -> Vec<Finding> {

@@ -15,8 +15,10 @@ const SHOWN_CHARS_MAX: usize = 40;
 pub(crate) struct ValueComparison<'a> {
     /// Places of maps, whose keys are no part of a place.
     maps: BTreeSet<String>,
-    /// Places that the new type has. Empty if it has a union, where a place may belong to another variant.
+    /// Places that the new type has, under all their names.
     known: BTreeSet<String>,
+    /// In a union, a known place may belong to another variant.
+    has_union: bool,
     /// Places that the old type has.
     known_before: BTreeSet<String>,
     /// Places of the new type that are optional.
@@ -35,22 +37,18 @@ impl<'a> ValueComparison<'a> {
                 }
             });
         }
-        old.walk(collection, &mut |place, _| drop(this.known_before.insert(place.to_owned())));
-        let mut has_union = false;
+        old.walk(collection, &mut |place, _| this.known_before.extend([place.to_owned()]));
         new.walk(collection, &mut |place, part| {
             this.known.insert(place.to_owned());
             if let Type::Optional(_) = part {
                 this.optional.insert(place.to_owned());
             }
-            has_union |= matches!(part, Type::Union(_));
+            this.has_union |= matches!(part, Type::Union(_));
             if let Type::Variants(variants) = part {
                 let renamed = variants.iter().filter(|(names, _)| names.len() > 1);
                 this.aliases.extend(renamed.map(|(names, _)| (place.to_owned(), &names[..])));
             }
         });
-        if has_union {
-            this.known.clear();
-        }
         this
     }
 
@@ -172,12 +170,16 @@ impl<'a> ValueComparison<'a> {
                 continue;
             }
             // A type may leave out a field that has its default.
-            if is_empty(was) || was == back || (is_zero(was) && self.known.contains(&inside)) {
+            let is_known = self.known.contains(&inside);
+            if is_empty(was) || was == back || (is_zero(was) && is_known && !self.has_union) {
                 continue;
             }
-            // An alias moves the value to another name.
-            let moved = |is: &Value| self.compare([was, is, back], &inside);
-            match added.iter().position(|(_, is)| moved(is).is_empty()) {
+            // An alias moves the value to another name. Where the type is unknown, only the value shows this.
+            let is_moved = |(name, is): &(&String, &Value)| {
+                (is_known || !self.known.contains(&self.inside(place, name)))
+                    && self.compare([was, is, back], &inside).is_empty()
+            };
+            match added.iter().position(is_moved) {
                 Some(at) => drop(added.remove(at)),
                 None => found.push(Cause::Field.at(&inside)),
             }
