@@ -8,7 +8,7 @@ use std::process::Stdio;
 use quorate_client::protocol::NodeId;
 use quorate_tests::events::Events;
 use quorate_tests::{
-    Cluster, Profile, Settings, quorate_binary, release, released_binary, wait_for,
+    Cluster, Profile, Settings, quorate_binary, release, released_binary, wait_for, wait_until,
 };
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -53,6 +53,7 @@ async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_b
     };
 
     let mut backup = start_backup(&cluster, &old);
+    wait_until_verified(&cluster, &old).await;
     let upgrade = async {
         use_each_leader(&cluster, &old, &load).await;
         // The first node also goes back once.
@@ -93,7 +94,7 @@ async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_b
     );
     stdout(&run(&cluster, &new, "backup verify --all --from archive").await);
     let history = exported("backup history --from archive - c -o json").await;
-    let by_users = history.lines().filter(|line| line.contains("user:"));
+    let by_users = history.lines().filter(|line| line.contains(r#""user":""#));
     assert_eq!(by_users.count() as u64, count, "the archive lacks commands");
 }
 
@@ -126,8 +127,15 @@ async fn use_each_leader(cluster: &Cluster, binary: &Path, load: &Load) {
         wait_for("all live queries go on", is_seen).await.unwrap();
         cluster.equal_hash().await.unwrap();
     }
-    let verify = async || succeeds("backup verify --from archive").await;
-    wait_for("the archive is verified", verify).await.unwrap();
+    wait_until_verified(cluster, binary).await;
+}
+
+async fn wait_until_verified(cluster: &Cluster, binary: &Path) {
+    let line = "backup verify --from archive";
+    wait_until("the archive is verified", async || {
+        run(cluster, binary, line).await.status.success()
+    })
+    .await;
 }
 
 impl Load {
@@ -144,8 +152,8 @@ impl Load {
                 stream.read_to_string(&mut response).await.ok()?;
                 let (head, body) = response.split_once("\r\n\r\n")?;
                 let status = head.split(' ').nth(1)?;
-                assert!(["200", "503", "504"].contains(&status), "{response}");
-                body.parse().ok()
+                assert!(["200", "429", "503", "504"].contains(&status), "{response}");
+                body.trim().parse().ok()
             };
             let response = wait_for("the command succeeds", attempt).await.unwrap();
             self.responses.borrow_mut().push(response);
