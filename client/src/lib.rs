@@ -68,10 +68,9 @@ pub use handlers::{RequestHandlers, UnhandledRequest};
 pub use quorate_protocol as protocol;
 /// CURVE keys for [`CurveTransport::new`].
 pub use quorate_zmtp::curve;
+pub use quorate_zmtp::tcp::connect_tcp;
 pub use randomness::{OsRandomness, Randomness, SeededRandomness};
 pub use requests::{ServerRequest, ServerRequests};
-pub use transport::{
-    CurveTransport, NodeConnection, PlainTransport, Transport, ZmqTransport, connect_tcp,
-};
+pub use transport::{CurveTransport, NodeConnection, PlainTransport, Transport, ZmqTransport};
 #[cfg(feature = "typed")]
 pub use typed::TypedCallError;

@@ -6,11 +6,12 @@ use quorate_protocol::{
     Nonce,
     v2::{ClientMessage, Consistency, ServerMessage},
 };
+use quorate_zmtp::tcp::first_success;
 use tokio::time::timeout;
 
 use crate::{
     AttemptError, ConnectError, NodeConnection, QueryAnswer, StaleQueryError, Topology, Transport,
-    session::query_result, transport::first_success,
+    session::query_result,
 };
 
 pub(crate) struct SessionlessClient {

@@ -3,7 +3,6 @@
 mod connection;
 mod curve;
 mod plain;
-mod tcp;
 mod zmq;
 
 use futures::future::BoxFuture;
@@ -11,8 +10,6 @@ use tokio::sync::mpsc;
 
 pub use curve::CurveTransport;
 pub use plain::PlainTransport;
-pub use tcp::connect_tcp;
-pub(crate) use tcp::first_success;
 pub use zmq::ZmqTransport;
 
 use crate::TransportError;

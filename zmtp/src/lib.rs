@@ -46,6 +46,7 @@ mod counters;
 mod event;
 mod net;
 mod rate_limit;
+pub mod tcp;
 
 /// CURVE keys, with which clients and servers prove who they are.
 pub mod curve {

@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use quorate_zmtp::{
     ProtocolError,
     codec::{Envelope, Traffic, TrafficDecoder, TrafficEncoder},
+    tcp::connect_tcp,
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -15,7 +16,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{NodeConnection, connect_tcp};
+use super::NodeConnection;
 
 const READ_BYTES: usize = 16 << 10;
 

@@ -4,6 +4,7 @@ use std::{future, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, future::BoxFuture};
+use quorate_zmtp::tcp::{first_success, no_address};
 use tokio::{
     net::lookup_host,
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
@@ -17,8 +18,7 @@ use zeromq::{
 use super::{
     NodeConnection, Transport,
     connection::{CLOSE_TIMEOUT, WRITE_TIMEOUT},
-    first_success, plain,
-    tcp::no_address,
+    plain,
 };
 use crate::TransportError;
 

@@ -1,4 +1,4 @@
-//! TCP connections to hosts with several addresses.
+//! TCP connections to hosts with several addresses, for clients and nodes.
 
 use std::io;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// # async fn main() -> std::io::Result<()> {
 /// let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
 /// let address = listener.local_addr()?;
-/// let stream = quorate_client::connect_tcp(&address.to_string()).await?;
+/// let stream = quorate_zmtp::tcp::connect_tcp(&address.to_string()).await?;
 /// assert_eq!(stream.peer_addr()?, address);
 /// # Ok(())
 /// # }
@@ -34,13 +34,14 @@ pub async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
     connected.unwrap_or_else(|| Err(no_address()))
 }
 
-pub(super) fn no_address() -> io::Error {
+/// Returns the error for a host without an address.
+pub fn no_address() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the host has no address")
 }
 
 /// Starts the next attempt every 250 ms, or as soon as one fails. Returns the first success, or the
 /// last error. Returns `None` if there is no attempt.
-pub(crate) async fn first_success<T, E>(
+pub async fn first_success<T, E>(
     attempts: impl Iterator<Item = impl Future<Output = Result<T, E>>>,
 ) -> Option<Result<T, E>> {
     let mut attempts = attempts.peekable();
