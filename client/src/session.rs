@@ -6,6 +6,7 @@
 //! A frame is created only when the connection has room for it. So frames never queue up behind a
 //! slow connection, and a command gets its id just when it is sent.
 
+mod backoff;
 mod commands;
 mod delivery_tracker;
 mod endpoints;
@@ -29,6 +30,7 @@ use tokio::{
 };
 
 use self::{
+    backoff::Backoff,
     commands::{CallReply, Commands},
     delivery_tracker::DeliveryTracker,
     endpoints::Endpoints,
@@ -40,7 +42,7 @@ use self::{
 use crate::{
     AttemptError, CallError, ClientEvent, ClientEventKind, CloseError, ConnectError,
     ConnectionState, SessionEndReason, Topology, TransportError,
-    randomness::{self, Backoff, Randomness},
+    randomness::{self, Randomness},
 };
 
 pub(crate) use commands::QueuedCommand;

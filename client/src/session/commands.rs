@@ -17,10 +17,10 @@ use quorate_protocol::{
 };
 use tokio::{sync::oneshot, time::Instant};
 
-use super::reconnect::RetryTarget;
+use super::{backoff::Backoff, reconnect::RetryTarget};
 use crate::{
     AppliedCommand, CallError, CallRejection, NotAppliedReason, SessionEndReason,
-    randomness::{Backoff, Randomness},
+    randomness::Randomness,
 };
 
 type CallResult = Result<AppliedCommand, CallError>;

@@ -13,10 +13,9 @@ use quorate_protocol::{
 };
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{commands::RESEND_PAUSE_MAX, reconnect::RetryTarget};
+use super::{backoff::Backoff, commands::RESEND_PAUSE_MAX, reconnect::RetryTarget};
 use crate::{
-    CallError, CallRejection, NotAppliedReason, QueryAnswer, Topology,
-    randomness::{Backoff, Randomness},
+    CallError, CallRejection, NotAppliedReason, QueryAnswer, Topology, randomness::Randomness,
 };
 
 #[derive(Debug)]
