@@ -3,15 +3,14 @@
 use std::fmt;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::header::{CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use quorate_admin_api::{ApiError, ErrorBody};
 use quorate_client::connect_tcp;
+use quorate_http::outbound::{self, AnyError};
+use quorate_http::server::ByteStream;
 use quorate_raft::network::tls::is_refused_certificate;
 use quorate_runtime::error_chain::ErrorChain;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, timeout_at};
 
 use super::identity::{self, NEEDS_IDENTITY, not_allowed};
@@ -79,11 +78,7 @@ pub(crate) async fn get_plain(host: &str, path: &str) -> Result<(StatusCode, Byt
     exchange(Box::new(stream), host, Method::GET, path, Bytes::new()).await
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
-
-async fn connect(host: &str) -> Result<Box<dyn Stream>, String> {
+async fn connect(host: &str) -> Result<Box<dyn ByteStream>, String> {
     let stream = connect_tcp(host).await.map_err(|error| error.to_string())?;
     match identity::get() {
         Some(identity) => Ok(Box::new(identity.encrypt(stream).await?)),
@@ -92,51 +87,33 @@ async fn connect(host: &str) -> Result<Box<dyn Stream>, String> {
 }
 
 async fn exchange(
-    stream: Box<dyn Stream>,
+    stream: Box<dyn ByteStream>,
     host: &str,
     method: Method,
     path: &str,
     body: Bytes,
 ) -> Result<(StatusCode, Bytes), RequestError> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|error| exchange_error(&error))?;
     let request = Request::builder()
         .method(method)
         .uri(path)
         .header(HOST, host)
         .header(CONTENT_TYPE, "application/json")
-        .body(Full::new(body))
+        .body(body)
         .map_err(|error| RequestError::NotSent(error.to_string()))?;
-    let answer = async {
-        let answer = sender.send_request(request).await.map_err(|error| exchange_error(&error))?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| RequestError::NoAnswer(ErrorChain(&*error).to_string()))?;
-        Ok((status, body.to_bytes()))
-    };
-    // The request makes progress only while the connection is polled. The connection ends after the
-    // response, or with an error that `answer` returns too.
-    let mut answer = std::pin::pin!(answer);
-    tokio::select! {
-        answer = answer.as_mut() => answer,
-        ended = connection => answer.await.map_err(|error| match ended {
-            Err(cause) => exchange_error(&cause),
-            Ok(()) => error,
-        }),
-    }
+    let response = outbound::exchange(stream, request, RESPONSE_BYTES_MAX).await;
+    response.map(|response| (response.status(), response.into_body())).map_err(exchange_error)
 }
 
 /// Tells a refusal by TLS from a broken connection. A node checks the certificate of an operator only after
 /// the operator's side of the handshake has ended.
-fn exchange_error(error: &hyper::Error) -> RequestError {
-    let text = ErrorChain(error).to_string();
+fn exchange_error(error: AnyError) -> RequestError {
+    let text = ErrorChain(&*error).to_string();
     // If the alert arrives before the request is written, hyper wraps it in a second error.
-    let mut causes = std::iter::successors(std::error::Error::source(error), |it| it.source());
+    let mut causes = std::iter::successors(error.source(), |it| it.source());
     let cause = causes.find_map(|cause| cause.downcast_ref());
     RequestError::forbidden(match identity::get() {
         // The node has answered with an error of TLS.
-        None if error.is_parse() => not_allowed(
+        None if error.downcast_ref().is_some_and(hyper::Error::is_parse) => not_allowed(
             NEEDS_IDENTITY.to_owned(),
             "--identity, or QUORATE_IDENTITY, must name the identity of an operator",
         ),

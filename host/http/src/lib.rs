@@ -3,7 +3,7 @@
 //! Every node serves the API as a client of the cluster: it sends commands and queries to the leader over
 //! the client protocol. So it does not matter which node a program uses.
 //!
-//! [`server`] and [`cors`] also serve the admin API, and backups use [`outbound`].
+//! [`server`] and [`cors`] also serve the admin API, and backups and the CLI use [`outbound`].
 //!
 //! This crate is internal: its API may change in any release.
 

@@ -1,25 +1,26 @@
-//! The HTTP client for servers outside of the cluster: HTTP/1.1, with a connection for each request. It follows
-//! no redirect. Callers limit the time.
+//! The HTTP client of nodes, backups and the CLI: HTTP/1.1, and no redirects. Callers limit the time.
 
 use std::error::Error;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Body;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::body::Incoming;
 use hyper::header::HOST;
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
+use quorate_zmtp::tcp::connect_tcp;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::server::ByteStream;
 
 pub type AnyError = Box<dyn Error + Send + Sync>;
 
+/// Connects to servers outside of the cluster. The certificates of nodes have their own authority.
 #[derive(Debug, Clone)]
 pub struct Connector(Arc<ClientConfig>);
 
@@ -56,7 +57,7 @@ impl Connector {
     pub async fn connect(&self, url: &Uri) -> Result<Box<dyn ByteStream>, AnyError> {
         let is_plain = url.scheme_str() == Some("http");
         let port = url.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
-        let stream = TcpStream::connect((host(url), port)).await?;
+        let stream = connect_tcp(&format!("{}:{port}", url.host().unwrap_or_default())).await?;
         stream.set_nodelay(true)?;
         if is_plain {
             return Ok(Box::new(stream));
@@ -78,42 +79,45 @@ impl Connector {
     }
 }
 
-fn host(url: &Uri) -> &str {
+/// Returns the host of a URL, without the brackets of an IPv6 address.
+pub(crate) fn host(url: &Uri) -> &str {
     url.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-/// Sends a request with a whole URL, and receives the response.
+/// Sends the only request of a connection, and receives the response. The request has a whole URL, or a path and
+/// the header `Host`.
 ///
 /// # Errors
 /// If the connection breaks, or the body has more than `bytes_max`.
-pub async fn exchange<B>(
+pub async fn exchange(
     stream: Box<dyn ByteStream>,
-    mut request: Request<B>,
+    request: Request<Bytes>,
     bytes_max: usize,
-) -> Result<Response<Bytes>, AnyError>
-where
-    B: Body<Data: Send, Error: Into<AnyError>> + 'static,
-{
-    let url = request.uri().clone();
-    // A signed request has this header already.
+) -> Result<Response<Bytes>, AnyError> {
+    let (url, mut request) = (request.uri().clone(), request.map(Full::new));
     if let Some(authority) = url.authority() {
-        request.headers_mut().entry(HOST).or_insert(authority.as_str().parse()?);
+        request.headers_mut().insert(HOST, authority.as_str().parse()?);
     }
     *request.uri_mut() = url.path_and_query().map_or("/", |path| path.as_str()).parse()?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let transfer = async {
-        // The response reports the errors of the connection.
-        let _ = connection.await;
-        std::future::pending().await
-    };
-    let response = async {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, bytes_max).collect().await?;
-        Ok(Response::from_parts(head, body.to_bytes()))
-    };
+    let mut response =
+        pin!(async { receive(sender.send_request(request).await?, bytes_max).await });
+    // The request makes progress only while the connection is polled. If both fail, the connection knows the cause.
     tokio::select! {
-        response = response => response,
-        never = transfer => never,
+        response = &mut response => response,
+        ended = connection => response.await.map_err(|error| ended.err().map_or(error, AnyError::from)),
     }
+}
+
+/// Receives the body of a response.
+///
+/// # Errors
+/// If the connection breaks, or the body has more than `bytes_max`.
+pub async fn receive(
+    response: Response<Incoming>,
+    bytes_max: usize,
+) -> Result<Response<Bytes>, AnyError> {
+    let (head, body) = response.into_parts();
+    Ok(Response::from_parts(head, Limited::new(body, bytes_max).collect().await?.to_bytes()))
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use http_body_util::{BodyExt as _, Limited};
 use humantime_serde::re::humantime::parse_duration;
 use hyper::Uri;
 use hyper::header::{AUTHORIZATION, HeaderValue, PROXY_AUTHORIZATION};
@@ -99,13 +98,13 @@ impl HttpService for Client {
             headers.extend(proxy.basic_auth().map(|it| (PROXY_AUTHORIZATION, it.clone())));
         }
         let exchange = async {
-            let (head, body) = self.pool.request(request).await?.into_parts();
-            let mut body =
-                Limited::new(body, OBJECT_BYTES_MAX as usize).collect().await?.to_bytes();
+            let response = self.pool.request(request).await?;
+            let mut response = outbound::receive(response, OBJECT_BYTES_MAX as usize).await?;
             if url.query().is_some_and(|query| query.contains("list-type=2")) {
-                body = without_foreign_keys(&String::from_utf8_lossy(&body)).into();
+                response = response
+                    .map(|body| without_foreign_keys(&String::from_utf8_lossy(&body)).into());
             }
-            Ok::<_, AnyError>(HttpResponse::from_parts(head, body.into()))
+            Ok::<_, AnyError>(response.map(Into::into))
         };
         let why = match timeout(self.time_max, exchange).await {
             Ok(Ok(response)) => return Ok(response),

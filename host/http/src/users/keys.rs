@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::http::{Request, StatusCode, Uri, header};
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
@@ -199,7 +199,7 @@ async fn fetch(connector: &Connector, issuer: &str) -> Result<Vec<Key>, String> 
 async fn get(connector: &Connector, url: Uri) -> Result<Bytes, AnyError> {
     let stream = connector.connect(&url).await?;
     let request = Request::get(url).header(header::ACCEPT, "application/json");
-    let request = request.header(header::USER_AGENT, "quorate").body(Body::empty())?;
+    let request = request.header(header::USER_AGENT, "quorate").body(Bytes::new())?;
     let response = outbound::exchange(stream, request, DOCUMENT_BYTES_MAX).await?;
     match response.status() {
         StatusCode::OK => Ok(response.into_body()),
@@ -229,7 +229,7 @@ fn parse_url(text: &str, allows_loopback: bool) -> Result<Uri, String> {
 }
 
 fn is_on_loopback(url: &Uri) -> bool {
-    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let host = outbound::host(url);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
