@@ -155,10 +155,9 @@ impl Users {
         let header = jsonwebtoken::decode_header(token).map_err(|_| {
             Problem::unauthorized("the token is no signed JWT, and no key of a client")
         })?;
-        if !matches!(header.alg, Algorithm::RS256 | Algorithm::ES256 | Algorithm::EdDSA) {
-            return Err(Problem::unauthorized(
-                "the token must be signed with RS256, ES256 or EdDSA",
-            ));
+        if !signatures::is_accepted(header.alg) {
+            let detail = format!("the token must be signed with {}", signatures::names());
+            return Err(Problem::unauthorized(detail));
         }
         let keys = keys.find(header.alg, header.kid.as_deref()).await;
         let keys = keys.ok_or_else(|| {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::http::{Request, StatusCode, Uri, header};
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey};
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_runtime::metrics::Metrics;
@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::Provider;
+use super::{Provider, signatures};
 use crate::outbound::{self, AnyError, Connector};
 
 const FETCH_INTERVAL: Duration = Duration::from_secs(600);
@@ -32,7 +32,6 @@ const FETCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// Time that a request waits for a fetch.
 const WAIT_TIME_MAX: Duration = Duration::from_secs(3);
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
-const NO_KEY: &str = "there is no key for RS256, ES256 or EdDSA";
 
 #[derive(Debug)]
 struct Key {
@@ -127,7 +126,7 @@ async fn follow(
             // An empty set counts too, because a provider can withdraw all its keys.
             Ok(keys) => {
                 loaded_at = began;
-                (keys.is_empty().then(|| NO_KEY.to_owned()), Some(keys))
+                (keys.is_empty().then(no_key), Some(keys))
             }
             Err(error) => (Some(error), None),
         };
@@ -238,7 +237,11 @@ fn is_on_loopback(url: &Uri) -> bool {
 /// # Errors
 /// The reason, for the operator.
 pub fn check_key_file(file: &Path) -> Result<(), String> {
-    if read_file(file)?.is_empty() { Err(NO_KEY.to_owned()) } else { Ok(()) }
+    if read_file(file)?.is_empty() { Err(no_key()) } else { Ok(()) }
+}
+
+fn no_key() -> String {
+    format!("there is no key for {}", signatures::names())
 }
 
 fn read_file(file: &Path) -> Result<Vec<Key>, String> {
@@ -269,16 +272,7 @@ fn parse(json: &[u8]) -> Result<Vec<Key>, String> {
 }
 
 fn usable(jwk: Jwk) -> Option<Key> {
-    let algorithm = match &jwk.algorithm {
-        AlgorithmParameters::RSA(_) => Algorithm::RS256,
-        AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P256 => {
-            Algorithm::ES256
-        }
-        AlgorithmParameters::OctetKeyPair(key) if key.curve == EllipticCurve::Ed25519 => {
-            Algorithm::EdDSA
-        }
-        _ => return None,
-    };
+    let algorithm = signatures::algorithm_of(&jwk.algorithm)?;
     let is_for_tokens = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature))
         && jwk.common.key_algorithm.is_none_or(|named| named == algorithm.into());
     let key = DecodingKey::from_jwk(&jwk).ok().filter(|_| is_for_tokens)?;

@@ -1,13 +1,54 @@
-//! Lets jsonwebtoken verify signatures with ring. Its own providers would add a second library for cryptography.
+//! The algorithms with which a token may be signed.
+//!
+//! jsonwebtoken verifies them with ring. Its own providers would add a second library for cryptography.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve};
 use jsonwebtoken::signature::{Error, Verifier};
 use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
 use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents,
-    UnparsedPublicKey,
+    ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaParameters,
+    RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
 };
+
+static ALGORITHMS: [(Algorithm, KeyType); 3] = [
+    (Algorithm::RS256, KeyType::Rsa(&RSA_PKCS1_2048_8192_SHA256)),
+    (Algorithm::ES256, KeyType::Ec(EllipticCurve::P256, &ECDSA_P256_SHA256_FIXED)),
+    (Algorithm::EdDSA, KeyType::Okp(EllipticCurve::Ed25519, &ED25519)),
+];
+
+/// `kty` and `crv` of a JWK, and ring's verifier for such keys.
+enum KeyType {
+    Rsa(&'static RsaParameters),
+    Ec(EllipticCurve, &'static dyn VerificationAlgorithm),
+    Okp(EllipticCurve, &'static dyn VerificationAlgorithm),
+}
+
+fn key_type(algorithm: Algorithm) -> Option<&'static KeyType> {
+    ALGORITHMS.iter().find(|(known, _)| *known == algorithm).map(|(_, key_type)| key_type)
+}
+
+pub(super) fn is_accepted(algorithm: Algorithm) -> bool {
+    key_type(algorithm).is_some()
+}
+
+/// Returns the accepted algorithm that uses such a key.
+pub(super) fn algorithm_of(key: &AlgorithmParameters) -> Option<Algorithm> {
+    let found = ALGORITHMS.iter().find(|(_, key_type)| match (key_type, key) {
+        (KeyType::Rsa(_), AlgorithmParameters::RSA(_)) => true,
+        (KeyType::Ec(curve, _), AlgorithmParameters::EllipticCurve(key)) => key.curve == *curve,
+        (KeyType::Okp(curve, _), AlgorithmParameters::OctetKeyPair(key)) => key.curve == *curve,
+        _ => false,
+    });
+    found.map(|(algorithm, _)| *algorithm)
+}
+
+/// Lists the accepted algorithms for a message.
+pub(super) fn names() -> String {
+    let [others @ .., last] = ALGORITHMS.each_ref().map(|(algorithm, _)| format!("{algorithm:?}"));
+    format!("{} or {last}", others.join(", "))
+}
 
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
@@ -38,19 +79,16 @@ impl JwtVerifier for RingVerifier {
 
 impl Verifier<Vec<u8>> for RingVerifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), Error> {
-        let verified = match (self.algorithm, self.key.kind()) {
-            (Algorithm::RS256, DecodingKeyKind::RsaModulusExponent { n, e }) => {
+        let verified = match (key_type(self.algorithm), self.key.kind()) {
+            (Some(KeyType::Rsa(verifier)), DecodingKeyKind::RsaModulusExponent { n, e }) => {
                 // Some providers put a zero before the modulus, which ring refuses.
                 let n = n.strip_prefix(&[0]).unwrap_or(n);
-                let key = RsaPublicKeyComponents { n, e: &e[..] };
-                key.verify(&RSA_PKCS1_2048_8192_SHA256, message, signature)
+                RsaPublicKeyComponents { n, e: &e[..] }.verify(verifier, message, signature)
             }
-            (Algorithm::ES256, DecodingKeyKind::SecretOrDer(key)) => {
-                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key).verify(message, signature)
-            }
-            (Algorithm::EdDSA, DecodingKeyKind::SecretOrDer(key)) => {
-                UnparsedPublicKey::new(&ED25519, key).verify(message, signature)
-            }
+            (
+                Some(KeyType::Ec(_, verifier) | KeyType::Okp(_, verifier)),
+                DecodingKeyKind::SecretOrDer(key),
+            ) => UnparsedPublicKey::new(*verifier, key).verify(message, signature),
             _ => return Err(Error::new()),
         };
         verified.map_err(|_| Error::new())
