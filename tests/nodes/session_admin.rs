@@ -103,8 +103,8 @@ async fn session_is_shown_with_its_commands_and_requests() {
     assert!(shown.cached_bytes > 0 && shown.pending_request_bytes > 0);
     assert!(shown.created_at.starts_with("2023-11-14T22:"), "{shown:?}");
     let live = shown.live.unwrap();
-    assert_eq!(live.connection, Some(client.id.0));
-    assert_eq!(live.remote, Some(format!("client-{}", client.id.0)));
+    assert_eq!(live.connection, Some(client.id.number()));
+    assert_eq!(live.remote, Some(format!("client-{}", client.id.number())));
     assert!((1..=5_000).contains(&live.expires_in_ms), "{live:?}");
     let in_flight = (live.commands_in_flight, live.queries_in_flight, live.requests_in_flight);
     assert_eq!(in_flight, (0, 0, 1));

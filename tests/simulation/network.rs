@@ -234,7 +234,7 @@ impl Network {
     pub fn new_connection_id(&self) -> ConnectionId {
         let mut state = self.state();
         state.next_connection += 1;
-        ConnectionId(state.next_connection)
+        ConnectionId::Socket(state.next_connection)
     }
 
     /// Draws a latency: 1 to 5 ms, and 20 to 200 ms for one message in a hundred.

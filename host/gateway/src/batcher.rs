@@ -289,7 +289,7 @@ mod tests {
     fn batcher(queues: impl IntoIterator<Item = (u64, QueuedOperation)>) -> Batcher {
         let mut batcher = Batcher::default();
         for (connection, operation) in queues {
-            batcher.push(ConnectionId(connection), operation);
+            batcher.push(ConnectionId::Socket(connection), operation);
         }
         batcher
     }
@@ -322,7 +322,7 @@ mod tests {
     #[test]
     fn connections_take_turns_by_bytes() {
         let mut batcher = batcher((0..100).map(|_| (1, command(10_000))));
-        batcher.push(ConnectionId(2), command(1));
+        batcher.push(ConnectionId::Socket(2), command(1));
         let batch = batcher.next_entry(false).unwrap();
         let first_short = batch.operations.iter().position(|it| it.bytes_bound() < 10_000);
         assert_eq!(first_short, Some(6));
@@ -350,16 +350,16 @@ mod tests {
     fn the_second_entry_waits_until_it_is_as_large_as_the_first() {
         let mut batcher = batcher((0..3).map(|_| (1, command(1))));
         assert_eq!(batcher.next_entry(false).unwrap().operations.len(), 3);
-        (0..2).for_each(|_| batcher.push(ConnectionId(2), command(1)));
+        (0..2).for_each(|_| batcher.push(ConnectionId::Socket(2), command(1)));
         assert!(batcher.next_entry(false).is_none());
-        batcher.push(ConnectionId(3), command(1));
+        batcher.push(ConnectionId::Socket(3), command(1));
         assert_eq!(batcher.next_entry(false).unwrap().operations.len(), 3);
     }
 
     #[test]
     fn operations_of_a_closed_connection_are_not_proposed() {
         let mut batcher = batcher([(1, command(1)), (2, command(1))]);
-        assert_eq!(batcher.remove(ConnectionId(1)).len(), 1);
+        assert_eq!(batcher.remove(ConnectionId::Socket(1)).len(), 1);
         assert_eq!(entries(&mut batcher), [1]);
         assert!(!batcher.is_ready());
     }

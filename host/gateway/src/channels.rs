@@ -3,29 +3,17 @@
 //! A connection serves one session, and each stream of the HTTP API has a session. With channels, thousands
 //! of streams take only a few of the leader's connections. The gateway sees each channel as a connection.
 //!
-//! The first message of a carrier is [`offer`], and the answer is [`ACCEPTED`]. An older node answers with
-//! its topology. All later messages are [`ChannelFrame`]s.
+//! A carrier begins with a [negotiation](crate::negotiation). All later messages are [`ChannelFrame`]s.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_protocol::Nonce;
-use quorate_protocol::v2::ClientMessage;
 
 use crate::client_socket::{Caller, ClientSocketEvent, ConnectionId};
+use crate::negotiation::offer_channels;
 
 /// Open channels of one carrier.
 pub const CHANNELS_MAX: usize = 64;
-/// Answer to [`offer`].
-pub const ACCEPTED: &[u8] = b"channels";
-/// Marks the id of a channel. The rest of the id is that of the carrier, and the number of the channel.
-const CHANNEL_BIT: u64 = 1 << 63;
-
-/// Returns the first message of a carrier.
-pub fn offer() -> Vec<u8> {
-    let nonce = Nonce::new(i64::from_be_bytes(*b"channels")).expect("the nonce is not 0");
-    ClientMessage::TopologyRequest { nonce }.encode().expect("the message has no large field")
-}
 
 /// A message of a carrier: a tag, the number of a channel, and data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,31 +47,23 @@ impl<'a> ChannelFrame<'a> {
     }
 }
 
-fn channel_id(carrier: ConnectionId, channel: u16) -> ConnectionId {
-    ConnectionId(CHANNEL_BIT | carrier.0 << u16::BITS | u64::from(channel))
-}
-
-/// Returns the carrier and the number of a channel, or `None` for another connection.
-pub(crate) fn locate(id: ConnectionId) -> Option<(ConnectionId, u16)> {
-    let carrier = ConnectionId((id.0 & !CHANNEL_BIT) >> u16::BITS);
-    (id.0 & CHANNEL_BIT != 0).then_some((carrier, id.0 as u16))
-}
-
-/// Something that the listener must do.
+/// Something that the listener must do with a socket.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum CarrierAction {
-    /// Send [`ACCEPTED`].
-    Accept(ConnectionId),
-    /// Close a carrier that has broken the rules.
-    Close(ConnectionId),
+    /// Accept its offer of channels.
+    Accept,
+    /// Close it, because it has broken the rules.
+    Close,
 }
 
-/// Turns the events of carriers into those of their channels.
+/// Turns the events of sockets into those of connections. A socket is one connection, or a carrier of many.
 #[derive(Debug, Default)]
-pub(crate) struct Carriers {
-    /// Connections that may become carriers with their first message.
-    candidates: BTreeMap<ConnectionId, Carrier>,
-    carriers: BTreeMap<ConnectionId, Carrier>,
+pub(crate) struct Demultiplexer {
+    /// Sockets that may become carriers with their first message.
+    candidates: BTreeMap<u64, Carrier>,
+    carriers: BTreeMap<u64, Carrier>,
+    /// Events for the gateway. The listener takes them.
+    pub(crate) events: Vec<ClientSocketEvent>,
 }
 
 #[derive(Debug, Default)]
@@ -94,58 +74,54 @@ struct Carrier {
     newest: Option<u16>,
 }
 
-impl Carriers {
-    /// Adds the events for the gateway to `events`.
-    pub(crate) fn handle(
-        &mut self,
-        event: ClientSocketEvent,
-        events: &mut Vec<ClientSocketEvent>,
-    ) -> Option<CarrierAction> {
-        match &event {
-            ClientSocketEvent::Connected { id, remote, caller } => {
-                if caller.as_ref().is_none_or(Caller::is_node) {
-                    let (remote, caller) = (remote.clone(), caller.clone());
-                    self.candidates.insert(*id, Carrier { remote, caller, ..Carrier::default() });
-                }
-            }
-            ClientSocketEvent::Message { id, frame } => {
-                if let Some(carrier) = self.carriers.get_mut(id) {
-                    let is_valid = carrier.receive(*id, frame, events);
-                    return (!is_valid).then_some(CarrierAction::Close(*id));
-                }
-                if let Some(carrier) = self.candidates.remove(id).filter(|_| *frame == offer()) {
-                    self.carriers.insert(*id, carrier);
-                    return Some(CarrierAction::Accept(*id));
-                }
-            }
-            ClientSocketEvent::Disconnected { id } => {
-                self.candidates.remove(id);
-                let open = self.carriers.remove(id).into_iter().flat_map(|carrier| carrier.open);
-                let ids = open.map(|channel| channel_id(*id, channel));
-                events.extend(ids.map(|id| ClientSocketEvent::Disconnected { id }));
-            }
+impl Demultiplexer {
+    pub(crate) fn connected(&mut self, socket: u64, remote: String, caller: Option<Caller>) {
+        if caller.as_ref().is_none_or(Caller::is_node) {
+            let (remote, caller) = (remote.clone(), caller.clone());
+            self.candidates.insert(socket, Carrier { remote, caller, ..Carrier::default() });
         }
-        events.push(event);
+        let id = ConnectionId::Socket(socket);
+        self.events.push(ClientSocketEvent::Connected { id, remote, caller });
+    }
+
+    pub(crate) fn received(&mut self, socket: u64, frame: Bytes) -> Option<CarrierAction> {
+        if let Some(carrier) = self.carriers.get_mut(&socket) {
+            return carrier.received(socket, &frame, &mut self.events);
+        }
+        if let Some(carrier) = self.candidates.remove(&socket).filter(|_| frame == offer_channels())
+        {
+            self.carriers.insert(socket, carrier);
+            return Some(CarrierAction::Accept);
+        }
+        self.events.push(ClientSocketEvent::Message { id: ConnectionId::Socket(socket), frame });
         None
+    }
+
+    pub(crate) fn disconnected(&mut self, socket: u64) {
+        self.candidates.remove(&socket);
+        let open = self.carriers.remove(&socket).into_iter().flat_map(|carrier| carrier.open);
+        let channels = open.map(|channel| ConnectionId::Channel { socket, channel });
+        let ids = channels.chain([ConnectionId::Socket(socket)]);
+        self.events.extend(ids.map(|id| ClientSocketEvent::Disconnected { id }));
     }
 }
 
 impl Carrier {
-    /// Returns false if the frame breaks the rules.
-    fn receive(
+    fn received(
         &mut self,
-        carrier: ConnectionId,
+        socket: u64,
         frame: &Bytes,
         events: &mut Vec<ClientSocketEvent>,
-    ) -> bool {
-        let id = |channel| channel_id(carrier, channel);
+    ) -> Option<CarrierAction> {
+        let id = |channel| ConnectionId::Channel { socket, channel };
         let event = match ChannelFrame::decode(frame) {
             Some(ChannelFrame::Open(channel))
                 if Some(channel) > self.newest && self.open.len() < CHANNELS_MAX =>
             {
                 if self.newest.replace(channel).is_none() {
                     // The gateway would close the carrier as a silent connection.
-                    events.push(ClientSocketEvent::Disconnected { id: carrier });
+                    events
+                        .push(ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) });
                 }
                 self.open.insert(channel);
                 let (remote, caller) = (self.remote.clone(), self.caller.clone());
@@ -158,10 +134,10 @@ impl Carrier {
                 self.open.remove(&channel);
                 ClientSocketEvent::Disconnected { id: id(channel) }
             }
-            _ => return false,
+            _ => return Some(CarrierAction::Close),
         };
         events.push(event);
-        true
+        None
     }
 }
 
@@ -169,17 +145,17 @@ impl Carrier {
 mod tests {
     use super::*;
 
-    const ID: ConnectionId = ConnectionId(7);
+    const SOCKET: u64 = 7;
 
-    fn connected(caller: Option<Caller>) -> Carriers {
-        let mut carriers = Carriers::default();
-        let event = ClientSocketEvent::Connected { id: ID, remote: String::new(), caller };
-        carriers.handle(event, &mut Vec::new());
-        carriers
-    }
-
-    fn message(frame: Vec<u8>) -> ClientSocketEvent {
-        ClientSocketEvent::Message { id: ID, frame: frame.into() }
+    /// Returns a carrier whose first `open` channels are open.
+    fn carrier(caller: Option<Caller>, open: u16) -> Demultiplexer {
+        let mut sockets = Demultiplexer::default();
+        sockets.connected(SOCKET, String::new(), caller);
+        assert_eq!(sockets.received(SOCKET, offer_channels().into()), Some(CarrierAction::Accept));
+        for frame in (0..open).map(ChannelFrame::Open) {
+            assert_eq!(sockets.received(SOCKET, frame.encode().into()), None);
+        }
+        sockets
     }
 
     #[test]
@@ -196,18 +172,14 @@ mod tests {
 
     #[test]
     fn channels_end_with_their_carrier() {
-        let (mut carriers, mut events) = (connected(Some(Caller::node())), Vec::new());
-        assert_eq!(carriers.handle(message(offer()), &mut events), Some(CarrierAction::Accept(ID)));
-        for frame in [ChannelFrame::Open(0), ChannelFrame::Open(1), ChannelFrame::Close(0)] {
-            assert_eq!(carriers.handle(message(frame.encode()), &mut events), None);
-        }
-        events.clear();
-        carriers.handle(ClientSocketEvent::Disconnected { id: ID }, &mut events);
-        let ended = events.iter().filter_map(|event| match event {
-            ClientSocketEvent::Disconnected { id } => locate(*id),
-            _ => None,
-        });
-        assert_eq!(ended.collect::<Vec<_>>(), [(ID, 1)]);
+        let mut sockets = carrier(Some(Caller::node()), 2);
+        assert_eq!(sockets.received(SOCKET, ChannelFrame::Close(0).encode().into()), None);
+        sockets.events.clear();
+        sockets.disconnected(SOCKET);
+        let [ClientSocketEvent::Disconnected { id }, _socket] = &sockets.events[..] else {
+            panic!("{:?}", sockets.events);
+        };
+        assert_eq!(*id, ConnectionId::Channel { socket: SOCKET, channel: 1 });
     }
 
     #[test]
@@ -220,23 +192,17 @@ mod tests {
             (1, ChannelFrame::Close(1).encode()),
             (1, vec![9]),
         ] {
-            let (mut carriers, mut events) = (connected(None), Vec::new());
-            carriers.handle(message(offer()), &mut events);
-            for frame in (0..open).map(ChannelFrame::Open) {
-                assert_eq!(carriers.handle(message(frame.encode()), &mut events), None);
-            }
-            assert_eq!(
-                carriers.handle(message(frame), &mut events),
-                Some(CarrierAction::Close(ID))
-            );
+            let action = carrier(None, open).received(SOCKET, frame.into());
+            assert_eq!(action, Some(CarrierAction::Close));
         }
     }
 
     #[test]
     fn authenticated_client_gets_no_channels() {
         let client = Caller { name: "billing".to_owned(), ..Caller::node() };
-        let mut events = Vec::new();
-        assert_eq!(connected(Some(client)).handle(message(offer()), &mut events), None);
-        assert!(matches!(events[..], [ClientSocketEvent::Message { id: ID, .. }]));
+        let mut sockets = Demultiplexer::default();
+        sockets.connected(SOCKET, String::new(), Some(client));
+        assert_eq!(sockets.received(SOCKET, offer_channels().into()), None);
+        assert!(matches!(sockets.events[..], [_, ClientSocketEvent::Message { .. }]));
     }
 }

@@ -11,13 +11,26 @@ use quorate_core::state::{Fault, StateView};
 use quorate_protocol::SessionId;
 use quorate_runtime::metrics::Metrics;
 
-/// Identifies a client's connection. Never reused while the process runs.
+/// Identifies a client's connection. Never reused while the process runs. Only the [`ClientSocket`] tells the
+/// kinds apart: the gateway treats them all alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ConnectionId(pub u64);
+pub enum ConnectionId {
+    /// A connection to the client port.
+    Socket(u64),
+    /// A connection [from this node to itself](crate::local_connections).
+    Memory(u64),
+    /// One of the [channels](crate::channels) of a connection to the client port.
+    Channel { socket: u64, channel: u16 },
+}
 
-impl fmt::Display for ConnectionId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+impl ConnectionId {
+    /// Returns the number that operators see. It is unique among all kinds, and nothing reads it back.
+    pub fn number(self) -> u64 {
+        match self {
+            Self::Socket(number) => number,
+            Self::Memory(number) => 1 << 62 | number,
+            Self::Channel { socket, channel } => 1 << 63 | socket << u16::BITS | u64::from(channel),
+        }
     }
 }
 

@@ -8,11 +8,11 @@ use quorate_protocol::{LogIndex, NodeId, Nonce, Version};
 use quorate_raft::Leadership;
 use quorate_runtime::metrics::{Reason, RequestOutcome, Slug};
 
-use super::GatewayDeps;
 use super::client_socket::{Caller, ConnectionId};
 use super::connections::{CommandId, Connections, SessionBinding};
 use super::topology::Topology;
 use super::wire::{self, Correlation};
+use super::{GatewayDeps, negotiation};
 
 /// Outcome of a command or query that this node has no room for.
 pub(super) const OVERLOADED: Outcome = Outcome::Overloaded { retry_after_ms: 100 };
@@ -159,11 +159,11 @@ impl Clients {
 
     /// Answers a request for the topology, with which the client may also announce its revision.
     pub(super) fn answer_topology(&mut self, id: ConnectionId, mut nonce: Nonce) {
-        if let Some(revision) = Revision::of_client(nonce)
+        if let Some((revision, answer)) = negotiation::accept_revision(nonce)
             && let Some(connection) = self.connections.get_mut(id)
         {
             connection.revision = revision;
-            nonce = Revision::NEWEST.answer();
+            nonce = answer;
         }
         let Topology { leader, members } = self.topology();
         self.send(id, ServerMessage::Topology { nonce, leader, members });

@@ -278,7 +278,7 @@ impl PendingUsage {
 mod tests {
     use super::*;
 
-    const ID: ConnectionId = ConnectionId(1);
+    const ID: ConnectionId = ConnectionId::Socket(1);
     const ALL: usize = PendingQuota::CONNECTION.bytes;
 
     fn connections(version: Version) -> Connections {

@@ -20,7 +20,7 @@ impl Gateway {
         let late = now.saturating_duration_since(self.next_tick);
         self.next_tick = now + TICK;
         for id in self.clients.connections.idle(now) {
-            tracing::debug!(%id, "closed an idle connection without a session");
+            tracing::debug!(id = id.number(), "closed an idle connection without a session");
             self.deps.client_socket.close(id);
         }
         self.announce_topology();

@@ -45,6 +45,7 @@ mod leader_state;
 pub mod live_queries;
 pub mod local_connections;
 pub mod module_queries;
+pub mod negotiation;
 mod proposals;
 mod query_scheduler;
 mod reads;

@@ -197,7 +197,7 @@ mod tests {
 
     fn query(connection: u64, arrived_at: Instant) -> PendingQuery {
         PendingQuery {
-            connection: ConnectionId(connection),
+            connection: ConnectionId::Socket(connection),
             session: None,
             asker: Asker::Client(None),
             correlation: Correlation::V2(1),
@@ -207,7 +207,7 @@ mod tests {
     }
 
     fn connections(queries: &[PendingQuery]) -> Vec<u64> {
-        queries.iter().map(|query| query.connection.0).collect()
+        queries.iter().map(|query| query.connection.number()).collect()
     }
 
     #[test]

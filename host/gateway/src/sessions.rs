@@ -330,7 +330,7 @@ mod tests {
     use super::*;
 
     const SESSION: SessionId = SessionId([1; 16]);
-    const CONNECTION: ConnectionId = ConnectionId(1);
+    const CONNECTION: ConnectionId = ConnectionId::Socket(1);
     const TIMEOUT: Duration = Duration::from_secs(10);
 
     fn now() -> Instant {
@@ -361,7 +361,7 @@ mod tests {
     fn a_newer_connection_takes_the_session() {
         let now = now();
         let mut sessions = sessions(now);
-        let newer = ConnectionId(2);
+        let newer = ConnectionId::Socket(2);
         let earlier = sessions.bind(SESSION, Generation(2), TIMEOUT, Some(newer), now);
         assert_eq!(earlier, Some(CONNECTION));
         sessions.unbind(SESSION, CONNECTION);

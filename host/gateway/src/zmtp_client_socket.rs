@@ -1,6 +1,7 @@
-//! Connects the gateway to the ZeroMQ listener.
+//! Connects the gateway to the ZeroMQ listener, to its channels, and to the node itself.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
@@ -12,36 +13,43 @@ use quorate_zmtp::curve::PublicKey;
 use quorate_zmtp::{ConnectionEvent, ConnectionRefusal, RoutingId, ZmtpServer};
 use tokio::sync::mpsc;
 
-use super::channels::{self, CHANNELS_MAX, CarrierAction, Carriers, ChannelFrame};
+use super::channels::{CHANNELS_MAX, CarrierAction, ChannelFrame, Demultiplexer};
 use super::client_socket::{Caller, ClientSocket, ClientSocketEvent, ConnectionId};
+use super::local_connections::LocalConnections;
+use super::negotiation::CHANNELS_ACCEPTED;
 
 #[derive(Debug, Clone)]
 pub struct ZmtpClientSocket {
-    server: ZmtpServer,
+    pub server: ZmtpServer,
+    pub local: Arc<LocalConnections>,
 }
 
 impl ZmtpClientSocket {
-    pub fn new(server: ZmtpServer) -> Self {
-        Self { server }
+    fn queue(&self, socket: u64, frame: Bytes) {
+        if let Err(error) = self.server.send(RoutingId::from_number(socket), frame) {
+            tracing::debug!(id = socket, %error, "a frame was not queued");
+        }
     }
 }
 
 impl ClientSocket for ZmtpClientSocket {
     fn send(&self, id: ConnectionId, frame: Bytes) {
-        if let Some((carrier, channel)) = channels::locate(id) {
-            return self.send(carrier, ChannelFrame::Data(channel, &frame).encode().into());
-        }
-        if let Err(error) = self.server.send(routing_id(id), frame) {
-            tracing::debug!(%id, %error, "a frame was not queued");
+        match id {
+            ConnectionId::Socket(socket) => self.queue(socket, frame),
+            ConnectionId::Memory(number) => self.local.send(number, frame),
+            ConnectionId::Channel { socket, channel } => {
+                self.queue(socket, ChannelFrame::Data(channel, &frame).encode().into());
+            }
         }
     }
 
     fn close(&self, id: ConnectionId) {
-        match channels::locate(id) {
-            Some((carrier, channel)) => {
-                self.send(carrier, ChannelFrame::Close(channel).encode().into());
+        match id {
+            ConnectionId::Socket(socket) => self.server.close(RoutingId::from_number(socket)),
+            ConnectionId::Memory(number) => self.local.close(number),
+            ConnectionId::Channel { socket, channel } => {
+                self.queue(socket, ChannelFrame::Close(channel).encode().into());
             }
-            None => self.server.close(routing_id(id)),
         }
     }
 
@@ -74,6 +82,7 @@ impl ClientSocket for ZmtpClientSocket {
         self.server.is_full()
     }
 
+    /// Local connections need no step here, because they end with the gateway.
     fn shut_down(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.server.shutdown())
     }
@@ -92,10 +101,6 @@ fn raise_for(counters: &Family<Reason, Counter>, reason: &'static str, count: u6
     }
 }
 
-fn routing_id(id: ConnectionId) -> RoutingId {
-    RoutingId::from_number(id.0)
-}
-
 /// Forwards events of the listener to the gateway, until one of them ends. `caller_with` finds the
 /// client to which a key belongs.
 ///
@@ -110,46 +115,44 @@ pub async fn forward(
     // The key was removed a moment ago, so the listener closes the connection.
     let unknown = || Caller { name: String::new(), may_command: false, may_query: false };
     let mut security = server.security();
-    let mut callers = BTreeMap::<u64, (PublicKey, Caller)>::new();
-    let (mut carriers, mut for_gateway) = (Carriers::default(), Vec::new());
+    let mut callers = BTreeMap::<RoutingId, (PublicKey, Caller)>::new();
+    let mut sockets = Demultiplexer::default();
     loop {
         let event = tokio::select! {
             event = events.recv() => event,
             Ok(()) = security.changed() => {
                 for (id, (key, caller)) in &callers {
                     if caller_with(key).is_some_and(|now| now != *caller) {
-                        server.close(RoutingId::from_number(*id));
+                        server.close(*id);
                     }
                 }
                 continue;
             }
         };
-        let event = match event {
+        match event {
             None => return,
             Some(ConnectionEvent::Connected { id, remote, key, .. }) => {
                 let caller = key.map(|key| caller_with(&key).unwrap_or_else(unknown));
-                callers.extend(key.zip(caller.clone()).map(|known| (id.get(), known)));
-                let id = ConnectionId(id.get());
-                ClientSocketEvent::Connected { id, remote: remote.to_string(), caller }
+                callers.extend(key.zip(caller.clone()).map(|known| (id, known)));
+                sockets.connected(id.get(), remote.to_string(), caller);
             }
             Some(ConnectionEvent::Message { id, payload }) => {
-                ClientSocketEvent::Message { id: ConnectionId(id.get()), frame: payload }
+                match sockets.received(id.get(), payload) {
+                    Some(CarrierAction::Accept) => {
+                        server.multiply_queue(id, CHANNELS_MAX);
+                        // Fails if the connection has ended.
+                        let _ = server.send(id, Bytes::from_static(CHANNELS_ACCEPTED));
+                    }
+                    Some(CarrierAction::Close) => server.close(id),
+                    None => {}
+                }
             }
             Some(ConnectionEvent::Disconnected { id, .. }) => {
-                callers.remove(&id.get());
-                ClientSocketEvent::Disconnected { id: ConnectionId(id.get()) }
+                callers.remove(&id);
+                sockets.disconnected(id.get());
             }
-        };
-        match carriers.handle(event, &mut for_gateway) {
-            Some(CarrierAction::Accept(id)) => {
-                server.multiply_queue(routing_id(id), CHANNELS_MAX);
-                // Fails if the connection has ended.
-                let _ = server.send(routing_id(id), Bytes::from_static(channels::ACCEPTED));
-            }
-            Some(CarrierAction::Close(id)) => server.close(routing_id(id)),
-            None => {}
         }
-        for event in for_gateway.drain(..) {
+        for event in sockets.events.drain(..) {
             if gateway.send(event).await.is_err() {
                 return;
             }

@@ -43,7 +43,7 @@ pub struct Cluster {
     /// `None` if connections are not encrypted.
     pub key: Option<ClusterKey>,
     /// Connections to the gateway of this node. `None` in tests without sockets, which use `transport`.
-    pub local_connections: Option<LocalConnections>,
+    pub local_connections: Option<Arc<LocalConnections>>,
     /// Replaces the network in a simulation.
     pub transport: Option<Arc<dyn Transport>>,
 }
@@ -149,7 +149,7 @@ impl Transport for NodeTransport {
 
 /// Opens connections to the gateway of this node, whatever the endpoint.
 struct LocalTransport {
-    connections: LocalConnections,
+    connections: Arc<LocalConnections>,
     caller: Option<Caller>,
 }
 

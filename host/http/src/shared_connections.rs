@@ -14,7 +14,8 @@ use futures::stream::{self, BoxStream, SelectAll};
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use quorate_client::{NodeConnection, Transport, TransportError};
-use quorate_gateway::channels::{self, CHANNELS_MAX, ChannelFrame};
+use quorate_gateway::channels::{CHANNELS_MAX, ChannelFrame};
+use quorate_gateway::negotiation::{CHANNELS_ACCEPTED, offer_channels};
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_zmtp::RateLimit;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -189,9 +190,9 @@ impl Pool {
     ) {
         let channels = &mut added;
         let has_channels = self.with_connection(endpoint, |mut connection| async move {
-            connection.outgoing.send(channels::offer()).await.ok()?;
+            connection.outgoing.send(offer_channels()).await.ok()?;
             let has_channels =
-                self.in_time(connection.incoming.recv()).await?? == channels::ACCEPTED;
+                self.in_time(connection.incoming.recv()).await?? == CHANNELS_ACCEPTED;
             if has_channels {
                 carry(connection, channels, &self.driver).await;
             }
@@ -315,8 +316,7 @@ mod tests {
             self.driver.task(async move {
                 while let Some(frame) = received.recv().await {
                     if !matches!(ChannelFrame::decode(&frame), Some(ChannelFrame::Open(_))) {
-                        let frame =
-                            if frame == channels::offer() { answer.to_vec() } else { frame };
+                        let frame = if frame == offer_channels() { answer.to_vec() } else { frame };
                         let _ = answers.send(frame).await;
                     }
                 }
@@ -354,7 +354,7 @@ mod tests {
 
     #[tokio::test]
     async fn channels_share_connections() {
-        assert_eq!(connections_within_three(channels::ACCEPTED).await, 3 * CHANNELS_MAX);
+        assert_eq!(connections_within_three(CHANNELS_ACCEPTED).await, 3 * CHANNELS_MAX);
     }
 
     #[tokio::test]
@@ -366,7 +366,7 @@ mod tests {
     async fn channel_ends_when_another_node_leads() {
         let (leader, known) = tokio::sync::watch::channel("tcp://node:1");
         let shared =
-            shared(channels::ACCEPTED, Box::new(move || Some((*known.borrow()).to_owned())));
+            shared(CHANNELS_ACCEPTED, Box::new(move || Some((*known.borrow()).to_owned())));
         let mut connection = connect(&shared, 1).await.unwrap();
         leader.send_replace("tcp://node:2");
         assert_eq!(connection.incoming.recv().await, None);

@@ -94,7 +94,9 @@ impl Node {
         let connections = ConnectionLimits::reserve(&config);
         let (zmtp_server, connection_events) = listeners.clients(connections.clients)?;
         let client_address = zmtp_server.local_address();
-        let client_socket = ZmtpClientSocket::new(zmtp_server.clone());
+        let (events, client_events) = mpsc::channel(CLIENT_EVENTS_MAX);
+        let local = LocalConnections::new(&events, driver.clone());
+        let client_socket = ZmtpClientSocket { server: zmtp_server.clone(), local };
 
         // The admin API starts first, so that operators can follow a long replay of the log.
         let metrics = Arc::new(Metrics::new());
@@ -120,14 +122,11 @@ impl Node {
 
         let settings =
             Settings::from_config(node, &config, client_address, raft_address, admin.address());
-        let (events, client_events) = mpsc::channel(CLIENT_EVENTS_MAX);
-        let local_connections =
-            LocalConnections::new(Arc::new(client_socket.clone()), &events, driver.clone());
         let environment = Environment {
             driver: driver.clone(),
             disk: Arc::new(disk),
             transport: Arc::new(TcpTransport::new(driver.clone(), tls.clone())),
-            client_socket: Arc::new(local_connections.clone()),
+            client_socket: Arc::new(client_socket.clone()),
             client_events,
             engine: engine.clone(),
             modules: failpoint::add_to(engine.clone()).map_err(StartError::Engine)?,
@@ -157,7 +156,7 @@ impl Node {
                 apply_status: Arc::clone(group.apply_status()),
                 lost_majority: group.lost_majority(),
                 key: cluster_key,
-                local_connections: Some(local_connections),
+                local_connections: Some(Arc::clone(&client_socket.local)),
                 transport: None,
             });
             server

@@ -57,10 +57,10 @@ impl ClientPort {
     }
 
     pub async fn connect_as(&self, caller: Option<Caller>) -> ClientConnection {
-        let id = ConnectionId(self.next.fetch_add(1, Ordering::Relaxed));
+        let id = ConnectionId::Socket(self.next.fetch_add(1, Ordering::Relaxed));
         let (frames, incoming) = mpsc::unbounded_channel();
         self.socket.0.lock().unwrap().insert(id, frames);
-        let remote = format!("client-{}", id.0);
+        let remote = format!("client-{}", id.number());
         self.events.send(ClientSocketEvent::Connected { id, remote, caller }).await.unwrap();
         ClientConnection { id, incoming, events: self.events.clone() }
     }
@@ -183,7 +183,7 @@ impl ClientConnection {
 
     pub async fn create(&mut self) -> SessionCredentials {
         let mut key = [0; 16];
-        key[..8].copy_from_slice(&self.id.0.to_be_bytes());
+        key[..8].copy_from_slice(&self.id.number().to_be_bytes());
         key[8] = 1;
         self.create_with(key, 0).await
     }

@@ -135,7 +135,7 @@ fn session_info(
         pending_request_bytes: progress.outbox_bytes,
         created_at: rfc3339(profile.created_us),
         live: live.map(|status| LiveSessionInfo {
-            connection: status.connection.map(|connection| connection.0),
+            connection: status.connection.map(|connection| connection.number()),
             remote: status.remote,
             expires_in_ms: u64::try_from(status.expires_in.as_millis()).unwrap_or(u64::MAX),
             commands_in_flight: status.in_flight.commands,
