@@ -14,9 +14,9 @@ use quorate_zmtp::RateLimit;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 
+use crate::attempts::LeaderClient;
 use crate::calls;
 use crate::cluster::Cluster;
-use crate::leader_client::LeaderClient;
 use crate::limits::{ApiLimits, Counted};
 use crate::problem::Problem;
 use crate::server::{ByteStream, ConnectionServer, Handshake, HttpServer, ServerOptions};

@@ -18,8 +18,8 @@ use quorate_protocol::{SessionId, SessionSecret};
 use quorate_runtime::drive::Driver;
 
 use crate::api::{Api, StartedApi};
+use crate::attempts::{Attempts, LeaderAnswer, RequestError};
 use crate::cluster::Cluster;
-use crate::leader_client::{Attempts, LeaderAnswer, RequestError};
 use crate::payloads::{EncodeError, RequestJson};
 use crate::problem::{Applied, EarlierSender, Problem};
 use crate::routes::ApiRequest;

@@ -8,11 +8,12 @@
 //! This crate is internal: its API may change in any release.
 
 mod api;
+mod attempts;
 mod calls;
 mod cluster;
 pub mod cors;
-mod leader_client;
 mod limits;
+mod link;
 mod live;
 pub mod outbound;
 mod payloads;
@@ -21,7 +22,6 @@ mod routes;
 mod schema;
 mod sender;
 pub mod server;
-mod shared_connections;
 mod streams;
 pub mod users;
 

@@ -24,16 +24,16 @@ use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::api::{Api, ApiClient, StartedApi};
+use crate::attempts::BEHIND;
 use crate::calls::{
     KEY_HEADER, SESSION_HEADER, parse_claim, read_session, session_ended, success, unavailable,
 };
 use crate::cluster::Cluster;
-use crate::leader_client::BEHIND;
 use crate::limits::{ApiLimits, Counted};
+use crate::link::carriers::SharedConnections;
 use crate::payloads::{EncodeError, RequestJson};
 use crate::problem::{Applied, Problem};
 use crate::routes::ApiRequest;
-use crate::shared_connections::SharedConnections;
 
 /// Time to open the session, and again to run the command.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(20);

@@ -1,0 +1,3 @@
+//! The link from the HTTP API to the leader.
+
+pub(crate) mod carriers;
