@@ -14,10 +14,10 @@ use quorate_zmtp::RateLimit;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 
-use crate::attempts::LeaderClient;
 use crate::calls;
 use crate::cluster::Cluster;
 use crate::limits::{ApiLimits, Counted};
+use crate::link::LeaderLink;
 use crate::problem::Problem;
 use crate::server::{ByteStream, ConnectionServer, Handshake, HttpServer, ServerOptions};
 use crate::streams::Streams;
@@ -79,7 +79,7 @@ pub struct Api {
 #[derive(Debug)]
 pub(crate) struct StartedApi {
     pub(crate) cluster: Cluster,
-    pub(crate) leader: LeaderClient,
+    pub(crate) link: Arc<LeaderLink>,
     pub(crate) streams: Streams,
     pub(crate) stale_queries: Arc<Semaphore>,
     pub(crate) live_places: Arc<Semaphore>,
@@ -104,13 +104,12 @@ impl Api {
 
     /// Serves requests from now on. Before, they are answered with status 503.
     pub fn set_started(&self, cluster: Cluster) {
-        let leader = LeaderClient::new(cluster.clone());
-        let streams = Streams::new(&cluster, self.options.limits);
+        let link = LeaderLink::new(&cluster, self.options.limits.to_nodes);
+        let streams = Streams::new(self.options.limits);
         let stale_queries = Arc::new(Semaphore::new(STALE_QUERIES_MAX));
         let live_places = Arc::new(Semaphore::new(self.options.live_queries_max));
         // A node starts once.
-        let _ =
-            self.started.set(StartedApi { cluster, leader, streams, stale_queries, live_places });
+        let _ = self.started.set(StartedApi { cluster, link, streams, stale_queries, live_places });
     }
 
     /// Returns the cause if the node refuses all users, although it has a provider.

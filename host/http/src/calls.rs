@@ -18,17 +18,16 @@ use quorate_protocol::{SessionId, SessionSecret};
 use quorate_runtime::drive::Driver;
 
 use crate::api::{Api, StartedApi};
-use crate::attempts::{Attempts, LeaderAnswer, RequestError};
+use crate::attempts::Attempts;
 use crate::cluster::Cluster;
-use crate::payloads::{EncodeError, RequestJson};
+use crate::link::LeaderAnswer;
+use crate::payloads::{RequestError, RequestJson};
 use crate::problem::{Applied, EarlierSender, Problem};
 use crate::routes::ApiRequest;
 use crate::sender::Sender;
 
 /// Time in which the leader must answer.
 pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
-/// Replaces the rest of [`ANSWER_TIME_MAX`] when the node stops.
-const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 pub(crate) const KEY_HEADER: &str = "idempotency-key";
 const KEY_BYTES_MAX: usize = 255;
 /// Beginning of the keys that a node makes for commands without one.
@@ -44,66 +43,60 @@ pub(crate) async fn call(api: &Api, request: &ApiRequest<'_>) -> Result<Response
     if let Some(user) = sender.user() {
         api.users.quotas.count_command(user)?;
     }
-    let StartedApi { cluster, leader, .. } = api.started()?;
+    let StartedApi { cluster, link, .. } = api.started()?;
     let request = RequestJson::read(PayloadKind::Command, name, body)?.of(sender);
-    let key = IdempotencyKey::read(headers, &cluster.driver)?;
+    let IdempotencyKey { text: key_text, hash: key, lifetime } =
+        IdempotencyKey::read(headers, &cluster.driver)?;
     let session = read_session(headers)?;
     let fingerprint = half_hash(request.json.as_bytes());
-    let (lifetime, key_hash) = (key.lifetime, key.hash);
     let make_message = |correlation, ModuleHash(module), payload| match sender {
-        Sender::Client(_) => {
-            let key = key_hash;
-            ClientMessage::KeyedCommand {
-                correlation,
-                key,
-                lifetime,
-                fingerprint,
-                module,
-                session,
-                payload,
-            }
-            .encode()
+        Sender::Client(_) => ClientMessage::KeyedCommand {
+            correlation,
+            key,
+            lifetime,
+            fingerprint,
+            module,
+            session,
+            payload,
         }
+        .encode(),
         Sender::User(user) => {
-            let (key, user) = (user::idempotency_key(key_hash, &user.id), user.json.to_string());
+            let (key, user) = (user::idempotency_key(key, &user.id), user.json.to_string());
             UserMessage::Command { correlation, key, lifetime, fingerprint, module, user, payload }
                 .encode()
         }
     };
-    let expired = api.after(api.answer_time, STOP_TIME_MAX);
-    let Attempts { result, is_one_lost } =
-        leader.request(sender.connection().as_deref(), expired, &request, make_message).await;
-    let result = match result {
-        Ok(LeaderAnswer { index, outcome }) => {
+    let mut attempts = Attempts::new(link, sender);
+    let result = match attempts.run(api, &request, make_message).await {
+        Ok(answer) => {
             if let Some(user) = sender.user()
                 && let Outcome::Success { payload } | Outcome::ApplicationError { payload, .. } =
-                    &outcome
+                    &answer.outcome
             {
                 api.users.quotas.count_response(user, payload.len());
             }
-            // Only these outcomes come from a look at the idempotency key.
-            if index > 0 || outcome == Outcome::Conflict {
-                let payload = success_for(sender, cluster, outcome).await;
-                payload.map(|payload| (index, payload)).map_err(Problem::covering_all_attempts)
-            } else {
-                success_for(sender, cluster, outcome).await.map(|payload| (index, payload))
+            let covers_all_attempts = answer.covers_all_attempts();
+            match success_for(sender, cluster, answer.outcome).await {
+                Ok(payload) => Ok((answer.index, payload)),
+                Err(problem) if covers_all_attempts => Err(problem.covering_all_attempts()),
+                Err(problem) => Err(problem),
             }
         }
         Err(RequestError::Refused(problem)) => Err(problem),
-        Err(RequestError::NoAnswer(reason)) if is_one_lost => {
+        Err(RequestError::NotNow(reason)) if attempts.is_one_lost => {
             let title = "the command may have been applied";
             let detail = format!(
                 "{reason}; send the command again with this Idempotency-Key to learn its outcome"
             );
             Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", title, detail))
         }
-        Err(RequestError::NoAnswer(reason)) => Err(api.gave_up(&reason)),
+        Err(RequestError::NotNow(reason)) => Err(api.gave_up(&reason)),
     };
     let (index, payload) = result.map_err(|mut problem| {
-        if is_one_lost {
+        if attempts.is_one_lost {
             problem = problem.after_earlier_attempts(EarlierSender::Node);
         }
-        if problem.is_outcome_unknown() { problem.key(&key.text) } else { problem }
+        if problem.is_outcome_unknown() { problem.key(&key_text) } else { problem }
     })?;
     match cluster.decode(PayloadKind::Response, payload, Some(index)).await {
         Ok(json) => Ok(answer(cluster, index, json)),
@@ -119,7 +112,7 @@ pub(crate) async fn call(api: &Api, request: &ApiRequest<'_>) -> Result<Response
 pub(crate) async fn query(api: &Api, request: &ApiRequest<'_>) -> Result<Response, Problem> {
     let ApiRequest { sender, name, params, body, .. } = *request;
     sender.require(|caller| caller.may_query)?;
-    let StartedApi { cluster, leader, .. } = api.started()?;
+    let StartedApi { cluster, link, .. } = api.started()?;
     let request = RequestJson::read(PayloadKind::Query, name, body)?.of(sender);
     let is_stale = match params {
         None | Some("" | "stale=false") => false,
@@ -132,12 +125,13 @@ pub(crate) async fn query(api: &Api, request: &ApiRequest<'_>) -> Result<Respons
         Some(user) => Some(api.users.quotas.turn_for_query(user).await),
         None => None,
     };
-    let result = if is_stale {
-        match cluster.encode(&request).await {
-            Ok((_, payload)) => Ok(Box::pin(stale_answer(api.started()?, sender, payload)).await),
-            Err(EncodeError::Refused(problem)) => Err(RequestError::Refused(problem)),
-            Err(EncodeError::NotNow(reason)) => Err(RequestError::NoAnswer(reason)),
-        }
+    let to_problem = |error| match error {
+        RequestError::Refused(problem) => problem,
+        RequestError::NotNow(reason) => api.gave_up(&reason),
+    };
+    let LeaderAnswer { index, outcome } = if is_stale {
+        let (_, payload) = cluster.encode(&request).await.map_err(to_problem)?;
+        Box::pin(stale_answer(api.started()?, sender, payload)).await
     } else {
         let consistency = Consistency::Linearizable;
         let make_message = |correlation, _, payload| match sender {
@@ -148,13 +142,8 @@ pub(crate) async fn query(api: &Api, request: &ApiRequest<'_>) -> Result<Respons
                 UserMessage::Query { correlation, user: user.json.to_string(), payload }.encode()
             }
         };
-        let expired = api.after(api.answer_time, STOP_TIME_MAX);
-        leader.request(sender.connection().as_deref(), expired, &request, make_message).await.result
+        Attempts::new(link, sender).run(api, &request, make_message).await.map_err(to_problem)?
     };
-    let LeaderAnswer { index, outcome } = result.map_err(|error| match error {
-        RequestError::Refused(problem) => problem,
-        RequestError::NoAnswer(reason) => api.gave_up(&reason),
-    })?;
     Ok(answer(cluster, index, answer_json(cluster, sender, index, outcome).await?))
 }
 

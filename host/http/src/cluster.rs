@@ -4,19 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use quorate_client::Transport;
 use quorate_client::curve::SecretKey;
-use quorate_client::{CurveTransport, NodeConnection, PlainTransport, Transport, TransportError};
 use quorate_core::{levels, query};
-use quorate_gateway::client_socket::Caller;
 use quorate_gateway::converter::Converter;
 use quorate_gateway::live_queries::LiveQueries;
 use quorate_gateway::local_connections::LocalConnections;
 use quorate_gateway::module_queries::Queries;
-use quorate_protocol::v2::ClientMessage;
 use quorate_raft::Consensus;
 use quorate_raft::machine::ApplyStatus;
-use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
 use quorate_storage::state::{AppliedView, StateStore};
 use tokio::sync::watch;
@@ -100,86 +96,5 @@ impl Cluster {
     /// Returns the client addresses of all nodes.
     pub(crate) fn endpoints(&self) -> Vec<String> {
         self.consensus.members().into_values().map(|member| member.client).collect()
-    }
-
-    /// Returns the transport for commands and queries to `leader`, which may be this node.
-    pub(crate) fn transport_to(&self, leader: NodeId) -> Arc<dyn Transport> {
-        let leadership = self.consensus.leadership();
-        match &self.local_connections {
-            Some(connections) if leadership.is_leader && leadership.leader == Some(leader) => {
-                let caller = self.key.is_some().then(Caller::node);
-                Arc::new(LocalTransport { connections: connections.clone(), caller })
-            }
-            _ => self.node_transport(),
-        }
-    }
-
-    /// Returns the transport for connections of this node to the client ports of the cluster.
-    pub(crate) fn node_transport(&self) -> Arc<dyn Transport> {
-        self.transport.clone().unwrap_or_else(|| Arc::new(NodeTransport(self.key.clone())))
-    }
-
-    /// Returns a transport on whose connections this node acts for a client. `client` is the name of the
-    /// client, if it has one.
-    pub(crate) fn acting_for(
-        &self,
-        client: Option<&str>,
-        transport: Arc<dyn Transport>,
-    ) -> ActingTransport {
-        // Without encryption, clients have no names.
-        let client = self.key.as_ref().map(|_| client.unwrap_or_default().to_owned());
-        ActingTransport { transport, client }
-    }
-}
-
-/// Opens connections with the key of the cluster, if there is one.
-struct NodeTransport(Option<ClusterKey>);
-
-impl Transport for NodeTransport {
-    fn connect(
-        &self,
-        endpoint: String,
-    ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
-        match self.0.as_ref().and_then(|key| key()) {
-            Some(key) => CurveTransport::new(key.public_key(), key).connect(endpoint),
-            None => PlainTransport.connect(endpoint),
-        }
-    }
-}
-
-/// Opens connections to the gateway of this node, whatever the endpoint.
-struct LocalTransport {
-    connections: Arc<LocalConnections>,
-    caller: Option<Caller>,
-}
-
-impl Transport for LocalTransport {
-    fn connect(&self, _: String) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
-        let (outgoing, incoming) = self.connections.connect(self.caller.clone());
-        Box::pin(async { Ok(NodeConnection { outgoing, incoming }) })
-    }
-}
-
-/// Opens connections on which a node acts for a client.
-pub(crate) struct ActingTransport {
-    transport: Arc<dyn Transport>,
-    client: Option<String>,
-}
-
-impl Transport for ActingTransport {
-    fn connect(
-        &self,
-        endpoint: String,
-    ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
-        let connecting = self.transport.connect(endpoint);
-        let act_for = self.client.clone().map(|client| ClientMessage::ActFor { client }.encode());
-        Box::pin(async move {
-            let connection = connecting.await?;
-            if let Some(Ok(frame)) = act_for {
-                // If the connection has ended already, the next message fails.
-                let _ = connection.outgoing.send(frame).await;
-            }
-            Ok(connection)
-        })
     }
 }

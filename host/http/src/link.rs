@@ -1,3 +1,159 @@
-//! The link from the HTTP API to the leader.
+//! The link from the HTTP API to the leader's gateway. It opens all connections, which speak the session protocol.
+//!
+//! The commands and queries of a client share one connection ([`calls`]): in memory if this node leads, and
+//! otherwise a socket. The session of a stream needs a connection of its own, and gets a channel ([`carriers`]).
 
-pub(crate) mod carriers;
+mod calls;
+mod carriers;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use quorate_client::{CurveTransport, NodeConnection, PlainTransport, Transport, TransportError};
+use quorate_gateway::client_socket::Caller;
+use quorate_gateway::negotiation::offer_revision;
+use quorate_protocol::v2::ClientMessage;
+use quorate_raft::types::NodeId;
+use tokio::time::timeout;
+
+use self::calls::CallConnection;
+pub(crate) use self::calls::{FailedAttempt, Frame, LeaderAnswer, SILENT};
+use self::carriers::Carriers;
+use crate::cluster::Cluster;
+
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(1);
+/// A node that does not answer for so long may be dead.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+pub(crate) const NO_LEADER: &str = "the cluster has no leader";
+
+type Connecting = BoxFuture<'static, Result<NodeConnection, TransportError>>;
+
+enum ConnectionKind {
+    Memory,
+    Socket,
+    Channel,
+}
+
+#[derive(Debug)]
+pub(crate) struct LeaderLink {
+    pub(crate) cluster: Cluster,
+    carriers: Arc<Carriers>,
+    /// By the name of the client, which is empty if it has none.
+    calls: Mutex<BTreeMap<String, Arc<CallConnection>>>,
+    /// Keeps the requests that wait for a new leader from opening a connection each.
+    connecting: tokio::sync::Mutex<()>,
+}
+
+impl LeaderLink {
+    /// The channels use at most `sockets_max` sockets.
+    pub(crate) fn new(cluster: &Cluster, sockets_max: usize) -> Arc<Self> {
+        let (for_sockets, for_leader) = (cluster.clone(), cluster.clone());
+        let carriers = Carriers::new(
+            Box::new(move |endpoint| open_socket(&for_sockets, endpoint)),
+            Box::new(move || for_leader.leader()),
+            cluster.driver.clone(),
+            sockets_max,
+        );
+        let (calls, connecting) = Default::default();
+        Arc::new(Self { cluster: cluster.clone(), carriers, calls, connecting })
+    }
+
+    /// Returns the transport for a session of `client`.
+    pub(crate) fn for_session(self: &Arc<Self>, client: &str) -> SessionTransport {
+        SessionTransport { link: Arc::clone(self), client: client.to_owned() }
+    }
+
+    /// Returns the connection for the commands and queries of `client`, or the reason why there is none.
+    pub(crate) async fn for_calls(&self, client: &str) -> Result<Arc<CallConnection>, String> {
+        let leader = self.cluster.consensus.leadership().leader.ok_or(NO_LEADER)?;
+        if let Some(connection) = self.find_for_calls(leader, client) {
+            return Ok(connection);
+        }
+        let opening = Box::pin(timeout(CONNECT_TIME_MAX, self.open_for_calls(leader, client)));
+        opening.await.map_err(|_| "cannot connect to the leader")?
+    }
+
+    fn find_for_calls(&self, leader: NodeId, client: &str) -> Option<Arc<CallConnection>> {
+        self.calls.lock().get(client).filter(|connection| connection.reaches(leader)).cloned()
+    }
+
+    async fn open_for_calls(
+        &self,
+        leader: NodeId,
+        client: &str,
+    ) -> Result<Arc<CallConnection>, String> {
+        let _connecting = self.connecting.lock().await;
+        if let Some(connection) = self.find_for_calls(leader, client) {
+            return Ok(connection);
+        }
+        let leadership = self.cluster.consensus.leadership();
+        if leadership.leader != Some(leader) {
+            return Err("the leader changes".to_owned());
+        }
+        let kind =
+            if leadership.is_leader { ConnectionKind::Memory } else { ConnectionKind::Socket };
+        let endpoint = self.cluster.consensus.client_address(leader).ok_or(NO_LEADER)?;
+        let connection =
+            self.open(kind, client, endpoint).await.map_err(|error| error.to_string())?;
+        connection.outgoing.send(offer_revision()).await.map_err(|_| calls::ENDED)?;
+        let connection = CallConnection::start(leader, connection, &self.cluster.driver);
+        let mut calls = self.calls.lock();
+        calls.retain(|_, other| other.reaches(leader));
+        calls.insert(client.to_owned(), Arc::clone(&connection));
+        Ok(connection)
+    }
+
+    /// Opens a connection on which this node acts for `client`.
+    async fn open(
+        &self,
+        kind: ConnectionKind,
+        client: &str,
+        endpoint: String,
+    ) -> Result<NodeConnection, TransportError> {
+        let is_encrypted = self.cluster.key.is_some();
+        let connection = match (kind, &self.cluster.local_connections) {
+            (ConnectionKind::Memory, Some(local)) => {
+                let (outgoing, incoming) = local.connect(is_encrypted.then(Caller::node));
+                NodeConnection { outgoing, incoming }
+            }
+            (ConnectionKind::Socket, _) | (ConnectionKind::Memory, None) => {
+                open_socket(&self.cluster, endpoint).await?
+            }
+            (ConnectionKind::Channel, _) => self.carriers.open_channel(endpoint),
+        };
+        // Without encryption, clients have no names.
+        let act_for =
+            is_encrypted.then(|| ClientMessage::ActFor { client: client.to_owned() }.encode());
+        if let Some(Ok(frame)) = act_for {
+            // If the connection has ended already, the next message fails.
+            let _ = connection.outgoing.send(frame).await;
+        }
+        Ok(connection)
+    }
+}
+
+/// Connects to the client port of a node, with the key of the cluster if there is one.
+fn open_socket(cluster: &Cluster, endpoint: String) -> Connecting {
+    match (&cluster.transport, cluster.key.as_ref().and_then(|key| key())) {
+        (Some(simulated), _) => simulated.connect(endpoint),
+        (None, Some(key)) => CurveTransport::new(key.public_key(), key).connect(endpoint),
+        (None, None) => PlainTransport.connect(endpoint),
+    }
+}
+
+/// Lets a [`quorate_client::Client`] use the link.
+#[derive(Clone)]
+pub(crate) struct SessionTransport {
+    link: Arc<LeaderLink>,
+    client: String,
+}
+
+impl Transport for SessionTransport {
+    fn connect(&self, endpoint: String) -> Connecting {
+        let Self { link, client } = self.clone();
+        Box::pin(async move { link.open(ConnectionKind::Channel, &client, endpoint).await })
+    }
+}

@@ -19,7 +19,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::api::{Api, StartedApi};
 use crate::calls::{answer_json, unavailable};
 use crate::limits::Counted;
-use crate::payloads::{EncodeError, RequestJson};
+use crate::payloads::{RequestError, RequestJson};
 use crate::problem::Problem;
 use crate::routes::ApiRequest;
 use crate::sender::Sender;
@@ -163,8 +163,8 @@ async fn subscribe(
             for (position, query) in queries.iter().enumerate() {
                 match cluster.encode(&query.request).await {
                     Ok((_, payload)) => payloads.push((position, payload)),
-                    Err(EncodeError::Refused(problem)) => refusals.push((position, problem)),
-                    Err(EncodeError::NotNow(reason)) => return Err(reason),
+                    Err(RequestError::Refused(problem)) => refusals.push((position, problem)),
+                    Err(RequestError::NotNow(reason)) => return Err(reason),
                 }
             }
             if active()? != module {

@@ -21,10 +21,10 @@ const BUSY_PAUSE: Duration = Duration::from_millis(100);
 /// An error names at most so many fields within each other.
 const FIELD_DEPTH_MAX: usize = 16;
 
-/// A request cannot be encoded.
+/// A request cannot be encoded, or the leader has not answered it.
 #[derive(Debug)]
-pub(crate) enum EncodeError {
-    /// Try again later.
+pub(crate) enum RequestError {
+    /// Try again later. Has the reason.
     NotNow(String),
     /// The request is wrong.
     Refused(Problem),
@@ -84,12 +84,12 @@ impl Cluster {
     pub(crate) async fn encode_for_leader(
         &self,
         request: &RequestJson,
-    ) -> Result<(ModuleHash, Vec<u8>), EncodeError> {
+    ) -> Result<(ModuleHash, Vec<u8>), RequestError> {
         match self.encode(request).await {
-            Err(EncodeError::Refused(_)) if Box::pin(self.catch_up()).await => {
+            Err(RequestError::Refused(_)) if Box::pin(self.catch_up()).await => {
                 self.encode(request).await
             }
-            Err(EncodeError::Refused(_)) => Err(EncodeError::NotNow(
+            Err(RequestError::Refused(_)) => Err(RequestError::NotNow(
                 "this node's module does not take the request, and no leader confirms that it is \
                  the newest"
                     .to_owned(),
@@ -112,7 +112,7 @@ impl Cluster {
     pub(crate) async fn encode(
         &self,
         request: &RequestJson,
-    ) -> Result<(ModuleHash, Vec<u8>), EncodeError> {
+    ) -> Result<(ModuleHash, Vec<u8>), RequestError> {
         let view = self.view_with_newest_module().await;
         let mut converted = self.converter.to_payload(&view, request.kind, &request.json).await;
         if let (Err(ConversionError::Refused(_)), Some(json)) = (&converted, &request.other_json) {
@@ -129,21 +129,21 @@ impl Cluster {
             Export::UserCommand
         };
         if request.is_of_user && self.converter.lacks_export(&view, export) {
-            return Err(EncodeError::Refused(closed_to_users()));
+            return Err(RequestError::Refused(closed_to_users()));
         }
         let converted = converted.map_err(|error| match error {
-            ConversionError::Refused(reason) => EncodeError::Refused(request.refused(&reason)),
+            ConversionError::Refused(reason) => RequestError::Refused(request.refused(&reason)),
             ConversionError::NotOffered => {
                 let title = "the module has no JSON";
                 let status = StatusCode::NOT_IMPLEMENTED;
-                EncodeError::Refused(Problem::new(status, "no-json", title, error))
+                RequestError::Refused(Problem::new(status, "no-json", title, error))
             }
-            error => EncodeError::NotNow(error.to_string()),
+            error => RequestError::NotNow(error.to_string()),
         })?;
         let bytes = converted.1.len();
         if bytes > COMMAND_BYTES_MAX {
             let detail = format!("{bytes} bytes, at most {COMMAND_BYTES_MAX} are allowed");
-            return Err(EncodeError::Refused(too_large(detail)));
+            return Err(RequestError::Refused(too_large(detail)));
         }
         Ok(converted)
     }

@@ -52,13 +52,13 @@ impl Sender {
     }
 
     /// Returns the name of the sender's connection to the leader.
-    pub(crate) fn connection(&self) -> Option<Cow<'_, str>> {
+    pub(crate) fn connection(&self) -> Cow<'_, str> {
         match self {
-            Self::Client(client) => client.name().map(Cow::from),
+            Self::Client(client) => client.name().unwrap_or_default().into(),
             Self::User(user) => {
                 let number = user.id.bytes().map(usize::from).sum::<usize>() % USER_CONNECTIONS;
                 // No client has a dot in its name.
-                Some(format!("quorate.users-{number}").into())
+                format!("quorate.users-{number}").into()
             }
         }
     }

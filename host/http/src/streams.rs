@@ -30,8 +30,8 @@ use crate::calls::{
 };
 use crate::cluster::Cluster;
 use crate::limits::{ApiLimits, Counted};
-use crate::link::carriers::SharedConnections;
-use crate::payloads::{EncodeError, RequestJson};
+use crate::link::{LeaderLink, NO_LEADER};
+use crate::payloads::{RequestError, RequestJson};
 use crate::problem::{Applied, Problem};
 use crate::routes::ApiRequest;
 
@@ -51,19 +51,14 @@ const CONVERSIONS_MAX: usize = 4;
 pub(crate) struct Streams {
     places: Arc<Semaphore>,
     pub(crate) conversions: Semaphore,
-    connections: SharedConnections,
     acknowledged: AcknowledgedStreams,
 }
 
 impl Streams {
-    pub(crate) fn new(cluster: &Cluster, limits: ApiLimits) -> Self {
-        let (transport, driver) = (cluster.node_transport(), cluster.driver.clone());
-        let cluster = cluster.clone();
-        let leader = Box::new(move || cluster.leader());
+    pub(crate) fn new(limits: ApiLimits) -> Self {
         Self {
             places: Arc::new(Semaphore::new(limits.streams)),
             conversions: Semaphore::new(CONVERSIONS_MAX),
-            connections: SharedConnections::new(transport, leader, driver, limits.to_nodes),
             acknowledged: AcknowledgedStreams::default(),
         }
     }
@@ -80,25 +75,24 @@ impl Streams {
         })?;
         Ok((place, Counted::new(&api.metrics().http_streams)))
     }
+}
 
-    /// Prepares a session for `client`, or the continuation of the session of `claim`.
-    fn session(
-        &self,
-        cluster: &Cluster,
-        client: &ApiClient,
-        claim: Option<SessionClaim>,
-    ) -> ClientBuilder {
-        let builder = Client::builder(cluster.endpoints())
-            .transport(cluster.acting_for(client.name(), Arc::new(self.connections.clone())))
-            .without_event_queue()
-            // An attempt includes the wait for its turn.
-            .attempt_timeout(OPEN_TIME_MAX)
-            .connect_timeout(OPEN_TIME_MAX)
-            .call_timeout(OPEN_TIME_MAX);
-        match claim {
-            Some(SessionClaim { session, secret }) => builder.resume(session, secret),
-            None => builder,
-        }
+/// Prepares a session for `client`, or the continuation of the session of `claim`.
+fn prepare_session(
+    link: &Arc<LeaderLink>,
+    client: &ApiClient,
+    claim: Option<SessionClaim>,
+) -> ClientBuilder {
+    let builder = Client::builder(link.cluster.endpoints())
+        .transport(link.for_session(client.name().unwrap_or_default()))
+        .without_event_queue()
+        // An attempt includes the wait for its turn.
+        .attempt_timeout(OPEN_TIME_MAX)
+        .connect_timeout(OPEN_TIME_MAX)
+        .call_timeout(OPEN_TIME_MAX);
+    match claim {
+        Some(SessionClaim { session, secret }) => builder.resume(session, secret),
+        None => builder,
     }
 }
 
@@ -164,7 +158,7 @@ impl EventId {
 pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Response, Problem> {
     let ApiRequest { name, params, headers, body, .. } = *request;
     let client = request.sender.client()?.clone();
-    let StartedApi { cluster, streams, .. } = api.started()?;
+    let StartedApi { cluster, link, streams, .. } = api.started()?;
     let has_command = name.is_some() || !body.is_empty();
     let request = RequestJson::read(PayloadKind::Command, name, body)?;
     let is_acknowledged_by_client = match params {
@@ -194,7 +188,7 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     client.require_session(cluster, claim, &capabilities)?;
     let place = streams.take_place(&api)?;
     let payload = if runs_command { Some(encode(cluster, &request).await?) } else { None };
-    let mut builder = streams.session(cluster, &client, claim);
+    let mut builder = prepare_session(link, &client, claim);
     for (key, value) in capabilities {
         builder = builder.capability(key, value);
     }
@@ -245,11 +239,11 @@ async fn encode(cluster: &Cluster, request: &RequestJson) -> Result<Vec<u8>, Pro
             reason = if cluster.catch_up().await {
                 match cluster.encode(request).await {
                     Ok((_, payload)) => return Ok(payload),
-                    Err(EncodeError::Refused(problem)) => return Err(problem),
-                    Err(EncodeError::NotNow(reason)) => reason,
+                    Err(RequestError::Refused(problem)) => return Err(problem),
+                    Err(RequestError::NotNow(reason)) => reason,
                 }
             } else {
-                "the cluster has no leader".to_owned()
+                NO_LEADER.to_owned()
             };
             cluster.driver.sleep(Duration::from_millis(100)).await;
         }
@@ -264,10 +258,10 @@ async fn encode(cluster: &Cluster, request: &RequestJson) -> Result<Vec<u8>, Pro
 
 /// Closes a session, and so ends its stream on any node.
 pub(crate) async fn close(api: &Api, request: &ApiRequest<'_>) -> Result<StatusCode, Problem> {
-    let StartedApi { cluster, streams, .. } = api.started()?;
+    let link = &api.started()?.link;
     let claim = read_session(request.headers)?;
     let claim = claim.ok_or_else(|| Problem::invalid("the header Quorate-Session is missing"))?;
-    let session = streams.session(cluster, request.sender.client()?, Some(claim)).build();
+    let session = prepare_session(link, request.sender.client()?, Some(claim)).build();
     let session = session.map_err(connect_problem)?;
     let mut connected = session.connect().await;
     if connected.is_ok() {

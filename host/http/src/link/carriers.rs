@@ -1,46 +1,44 @@
-//! The transport of streams. Its connections are [channels](quorate_gateway::channels) of a few shared
-//! connections to the leader.
+//! The connections of streams: [channels](quorate_gateway::channels) of a few sockets, their carriers.
 //!
 //! Thousands of sessions lose their leader at once, and their attempts to find a new one would starve the
-//! election. So a connection exists at once, but its frames wait until this node knows a leader, and only a few
+//! election. So a channel exists at once, but its frames wait until this node knows a leader, and only a few
 //! sessions are opened at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, SelectAll};
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
-use quorate_client::{NodeConnection, Transport, TransportError};
+use quorate_client::NodeConnection;
 use quorate_gateway::channels::{CHANNELS_MAX, ChannelFrame};
 use quorate_gateway::negotiation::{CHANNELS_ACCEPTED, offer_channels};
 use quorate_runtime::drive::{Driver, Instant};
 use quorate_zmtp::RateLimit;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::time::timeout;
 
-/// Time in which a node must answer. A carrier that is silent for longer gets no more channels.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
+use super::{ANSWER_TIME_MAX, Connecting};
+
 /// Channels that wait for their first answer.
 const OPENING_MAX: usize = 128;
 /// Interval at which a task looks for a new leader. Also the backoff after a failed connection.
 const LEADER_INTERVAL: Duration = Duration::from_millis(200);
 
+/// Connects to the client address of a node.
+type OpenSocket = Box<dyn Fn(String) -> Connecting + Send + Sync>;
 /// Returns the client address of the leader, if this node knows it.
-pub(crate) type LeaderAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
+type LeaderAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
+/// A channel with its place in a carrier.
+type PlacedChannel = (Channel, OwnedSemaphorePermit);
 
-/// Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct SharedConnections(Arc<Pool>);
-
-struct Pool {
-    transport: Arc<dyn Transport>,
+pub(super) struct Carriers {
+    open_socket: OpenSocket,
     leader: LeaderAddress,
     driver: Driver,
     opening: Arc<Semaphore>,
-    /// Limits the connections of `transport`.
-    connections: Semaphore,
+    sockets: Semaphore,
     carriers: Mutex<Vec<CarrierHandle>>,
     log_limit: RateLimit,
 }
@@ -48,8 +46,8 @@ struct Pool {
 struct CarrierHandle {
     endpoint: String,
     places: Arc<Semaphore>,
-    /// Channels with their places. Closed when the carrier takes no more.
-    channels: mpsc::UnboundedSender<(Channel, OwnedSemaphorePermit)>,
+    /// Closed when the carrier takes no more.
+    channels: mpsc::UnboundedSender<PlacedChannel>,
 }
 
 /// The other end of a client's connection. Dropping it ends the connection.
@@ -59,58 +57,50 @@ struct Channel {
     opening: OwnedSemaphorePermit,
 }
 
-impl std::fmt::Debug for SharedConnections {
+impl std::fmt::Debug for Carriers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SharedConnections").finish_non_exhaustive()
+        f.debug_struct("Carriers").finish_non_exhaustive()
     }
 }
 
-impl SharedConnections {
-    /// Opens at most `connections_max` connections with `transport`.
-    pub(crate) fn new(
-        transport: Arc<dyn Transport>,
+impl Carriers {
+    pub(super) fn new(
+        open_socket: OpenSocket,
         leader: LeaderAddress,
         driver: Driver,
-        connections_max: usize,
-    ) -> Self {
-        Self(Arc::new(Pool {
-            transport,
+        sockets_max: usize,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            open_socket,
             leader,
             log_limit: RateLimit::new(1, driver.now()),
             driver,
             opening: Arc::new(Semaphore::new(OPENING_MAX)),
-            connections: Semaphore::new(connections_max),
+            sockets: Semaphore::new(sockets_max),
             carriers: Mutex::default(),
-        }))
+        })
     }
-}
 
-impl Transport for SharedConnections {
-    /// Uses `endpoint` only if this node knows no leader for a long time.
-    fn connect(
-        &self,
-        endpoint: String,
-    ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
+    /// Opens a channel to the leader. Uses `endpoint` only if this node knows no leader for a long time.
+    pub(super) fn open_channel(self: &Arc<Self>, endpoint: String) -> NodeConnection {
         let (outgoing, from_client) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
         let (to_client, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
-        let pool = Arc::clone(&self.0);
-        self.0.driver.task(async move {
+        let this = Arc::clone(self);
+        self.driver.task(async move {
             let turn = async {
-                let opening = Arc::clone(&pool.opening).acquire_owned().await;
-                (opening.expect("the semaphore is never closed"), pool.wait_for_leader().await)
+                let opening = Arc::clone(&this.opening).acquire_owned().await;
+                (opening.expect("the semaphore is never closed"), this.wait_for_leader().await)
             };
             let (opening, leader) = tokio::select! {
                 biased;
                 () = to_client.closed() => return,
                 turn = turn => turn,
             };
-            pool.add(leader.unwrap_or(endpoint), Channel { from_client, to_client, opening });
+            this.add(leader.unwrap_or(endpoint), Channel { from_client, to_client, opening });
         });
-        Box::pin(std::future::ready(Ok(NodeConnection { outgoing, incoming })))
+        NodeConnection { outgoing, incoming }
     }
-}
 
-impl Pool {
     async fn wait_for_leader(&self) -> Option<String> {
         let deadline = self.driver.now() + ANSWER_TIME_MAX;
         loop {
@@ -142,26 +132,25 @@ impl Pool {
         let carrier = CarrierHandle { endpoint: endpoint.clone(), places, channels };
         add_to(&carrier);
         carriers.push(carrier);
-        let pool = Arc::clone(self);
-        self.driver.task(async move { pool.run_carrier(&endpoint, added).await });
+        let this = Arc::clone(self);
+        self.driver.task(async move { this.run_carrier(&endpoint, added).await });
     }
 
-    /// Opens a connection, and runs `work` with it until another node leads. Returns `None` if there is no
-    /// connection.
-    async fn with_connection<T, F: Future<Output = Option<T>>>(
+    /// Opens a socket, and runs `work` with it until another node leads. Returns `None` if there is no socket.
+    async fn with_socket<T, F: Future<Output = Option<T>>>(
         &self,
         endpoint: &str,
         work: impl FnOnce(NodeConnection) -> F,
     ) -> Option<T> {
-        let Ok(_place) = self.connections.try_acquire() else {
+        let Ok(_place) = self.sockets.try_acquire() else {
             if let Some(dropped) = self.log_limit.admit(self.driver.now()) {
                 tracing::warn!(dropped, "streams wait, because they have too many connections");
             }
             return None;
         };
         let work = async {
-            let connection = self.in_time(self.transport.connect(endpoint.to_owned())).await?;
-            work(connection.ok()?).await
+            let socket = timeout(ANSWER_TIME_MAX, (self.open_socket)(endpoint.to_owned())).await;
+            work(socket.ok()?.ok()?).await
         };
         let other_leader = async {
             while (self.leader)().is_none_or(|leader| leader == endpoint) {
@@ -175,26 +164,18 @@ impl Pool {
         }
     }
 
-    async fn in_time<T>(&self, future: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            result = future => Some(result),
-            () = self.driver.sleep(ANSWER_TIME_MAX) => None,
-        }
-    }
-
     async fn run_carrier(
         self: &Arc<Self>,
         endpoint: &str,
-        mut added: mpsc::UnboundedReceiver<(Channel, OwnedSemaphorePermit)>,
+        mut added: mpsc::UnboundedReceiver<PlacedChannel>,
     ) {
         let channels = &mut added;
-        let has_channels = self.with_connection(endpoint, |mut connection| async move {
-            connection.outgoing.send(offer_channels()).await.ok()?;
-            let has_channels =
-                self.in_time(connection.incoming.recv()).await?? == CHANNELS_ACCEPTED;
+        let has_channels = self.with_socket(endpoint, |mut socket| async move {
+            socket.outgoing.send(offer_channels()).await.ok()?;
+            let answer = timeout(ANSWER_TIME_MAX, socket.incoming.recv()).await.ok()??;
+            let has_channels = answer == CHANNELS_ACCEPTED;
             if has_channels {
-                carry(connection, channels, &self.driver).await;
+                carry(socket, channels, &self.driver).await;
             }
             Some(has_channels)
         });
@@ -205,27 +186,27 @@ impl Pool {
         added.close();
         while let Some((channel, _)) = added.recv().await {
             if has_channels == Some(false) {
-                let (pool, endpoint) = (Arc::clone(self), endpoint.to_owned());
+                let (this, endpoint) = (Arc::clone(self), endpoint.to_owned());
                 self.driver.task(async move {
-                    pool.with_connection(&endpoint, |connection| copy(connection, channel)).await;
+                    this.with_socket(&endpoint, |socket| copy(socket, channel)).await;
                 });
             }
         }
     }
 }
 
-/// Copies frames between a channel and a connection of its own, for a node that has no channels.
-async fn copy(mut connection: NodeConnection, channel: Channel) -> Option<()> {
+/// Copies frames between a channel and a socket of its own, for a node that has no channels.
+async fn copy(mut socket: NodeConnection, channel: Channel) -> Option<()> {
     let Channel { mut from_client, to_client, opening } = channel;
     let mut opening = Some(opening);
     loop {
         tokio::select! {
             biased;
-            frame = connection.incoming.recv() => {
+            frame = socket.incoming.recv() => {
                 opening.take();
                 to_client.send(frame?).await.ok()?;
             }
-            frame = from_client.recv() => connection.outgoing.send(frame?).await.ok()?,
+            frame = from_client.recv() => socket.outgoing.send(frame?).await.ok()?,
         }
     }
 }
@@ -233,7 +214,7 @@ async fn copy(mut connection: NodeConnection, channel: Channel) -> Option<()> {
 /// Copies frames between a carrier and its channels, until the carrier or the last channel ends.
 async fn carry(
     mut carrier: NodeConnection,
-    added: &mut mpsc::UnboundedReceiver<(Channel, OwnedSemaphorePermit)>,
+    added: &mut mpsc::UnboundedReceiver<PlacedChannel>,
     driver: &Driver,
 ) {
     let mut to_clients = BTreeMap::<u16, (mpsc::Sender<_>, Option<OwnedSemaphorePermit>)>::new();
@@ -259,6 +240,7 @@ async fn carry(
                 continue;
             }
             Some((channel, place)) = added.recv() => {
+                // A carrier that has been silent for too long gets no more channels.
                 let since = *unanswered_since.get_or_insert_with(|| driver.now());
                 let number = numbers.next().filter(|_| driver.now() < since + ANSWER_TIME_MAX);
                 let Some(number) = number else {
@@ -302,51 +284,37 @@ fn frames_of(
 mod tests {
     use super::*;
 
-    /// A node that answers the offer with `answer`, and sends all other frames back, except `Open`.
-    struct EchoNode {
-        answer: &'static [u8],
-        driver: Driver,
-    }
-
-    impl Transport for EchoNode {
-        fn connect(&self, _: String) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
-            let (outgoing, mut received) = mpsc::channel::<Vec<u8>>(1024);
-            let (answers, incoming) = mpsc::channel(1024);
-            let answer = self.answer;
-            self.driver.task(async move {
-                while let Some(frame) = received.recv().await {
-                    if !matches!(ChannelFrame::decode(&frame), Some(ChannelFrame::Open(_))) {
-                        let frame = if frame == offer_channels() { answer.to_vec() } else { frame };
-                        let _ = answers.send(frame).await;
-                    }
+    /// Connects to a node that answers the offer with `answer`, and sends all other frames back, except `Open`.
+    fn echo_node(answer: &'static [u8]) -> Connecting {
+        let (outgoing, mut received) = mpsc::channel::<Vec<u8>>(1024);
+        let (answers, incoming) = mpsc::channel(1024);
+        quorate_runtime::drive::spawn(async move {
+            while let Some(frame) = received.recv().await {
+                if !matches!(ChannelFrame::decode(&frame), Some(ChannelFrame::Open(_))) {
+                    let frame = if frame == offer_channels() { answer.to_vec() } else { frame };
+                    let _ = answers.send(frame).await;
                 }
-            });
-            Box::pin(std::future::ready(Ok(NodeConnection { outgoing, incoming })))
-        }
+            }
+        });
+        Box::pin(std::future::ready(Ok(NodeConnection { outgoing, incoming })))
     }
 
-    fn shared(answer: &'static [u8], leader: LeaderAddress) -> SharedConnections {
-        let driver = Driver::node().unwrap();
-        SharedConnections::new(
-            Arc::new(EchoNode { answer, driver: driver.clone() }),
-            leader,
-            driver,
-            3,
-        )
+    fn carriers(answer: &'static [u8], leader: LeaderAddress) -> Arc<Carriers> {
+        Carriers::new(Box::new(move |_| echo_node(answer)), leader, Driver::node().unwrap(), 3)
     }
 
     /// Returns a connection, if it gets its own frame back.
-    async fn connect(shared: &SharedConnections, number: usize) -> Option<NodeConnection> {
-        let mut connection = shared.connect("tcp://node:1".to_owned()).await.unwrap();
+    async fn connect(carriers: &Arc<Carriers>, number: usize) -> Option<NodeConnection> {
+        let mut connection = carriers.open_channel("tcp://node:1".to_owned());
         connection.outgoing.send(number.to_string().into_bytes()).await.ok()?;
         assert_eq!(connection.incoming.recv().await?, number.to_string().as_bytes());
         Some(connection)
     }
 
     async fn connections_within_three(answer: &'static [u8]) -> usize {
-        let shared = shared(answer, Box::new(|| Some("tcp://node:1".to_owned())));
+        let carriers = carriers(answer, Box::new(|| Some("tcp://node:1".to_owned())));
         let mut open = Vec::new();
-        while let Some(connection) = connect(&shared, open.len()).await {
+        while let Some(connection) = connect(&carriers, open.len()).await {
             open.push(connection);
         }
         open.len()
@@ -365,11 +333,11 @@ mod tests {
     #[tokio::test]
     async fn channel_ends_when_another_node_leads() {
         let (leader, known) = tokio::sync::watch::channel("tcp://node:1");
-        let shared =
-            shared(CHANNELS_ACCEPTED, Box::new(move || Some((*known.borrow()).to_owned())));
-        let mut connection = connect(&shared, 1).await.unwrap();
+        let carriers =
+            carriers(CHANNELS_ACCEPTED, Box::new(move || Some((*known.borrow()).to_owned())));
+        let mut connection = connect(&carriers, 1).await.unwrap();
         leader.send_replace("tcp://node:2");
         assert_eq!(connection.incoming.recv().await, None);
-        assert!(connect(&shared, 2).await.is_some());
+        assert!(connect(&carriers, 2).await.is_some());
     }
 }

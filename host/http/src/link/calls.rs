@@ -1,0 +1,123 @@
+//! A connection that many commands and queries share. They need no session: a number pairs each with its answer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_client::NodeConnection;
+use quorate_protocol::v2::{Outcome, ServerMessage};
+use quorate_raft::types::NodeId;
+use quorate_runtime::drive::Driver;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use super::ANSWER_TIME_MAX;
+
+pub(super) const ENDED: &str = "the connection to the leader has ended";
+pub(crate) const SILENT: &str = "the leader does not answer";
+
+/// An encoded message.
+pub(crate) type Frame = Result<Vec<u8>, quorate_protocol::EncodeError>;
+
+#[derive(Debug)]
+pub(crate) struct LeaderAnswer {
+    /// Log entry that executed the command, or that the query has seen last. 0 if the module has not run.
+    pub(crate) index: u64,
+    pub(crate) outcome: Outcome,
+}
+
+impl LeaderAnswer {
+    /// Returns true if the cluster has looked up the idempotency key of the command. Only then does the outcome
+    /// hold for earlier attempts, too.
+    pub(crate) fn covers_all_attempts(&self) -> bool {
+        self.index > 0 || self.outcome == Outcome::Conflict
+    }
+}
+
+/// Another attempt may succeed.
+pub(crate) struct FailedAttempt {
+    pub(crate) may_be_applied: bool,
+    pub(crate) reason: String,
+    /// Pause that the node asked for.
+    pub(crate) pause: Duration,
+}
+
+impl FailedAttempt {
+    pub(crate) fn not_applied(reason: impl ToString) -> Self {
+        Self { may_be_applied: false, reason: reason.to_string(), pause: Duration::ZERO }
+    }
+
+    pub(crate) fn lost(reason: impl ToString) -> Self {
+        Self { may_be_applied: true, ..Self::not_applied(reason) }
+    }
+}
+
+/// The connection ends when nothing refers to it any more.
+#[derive(Debug)]
+pub(crate) struct CallConnection {
+    leader: NodeId,
+    outgoing: mpsc::Sender<Vec<u8>>,
+    /// `None` once the connection has ended. Setting this fails all requests.
+    waiting: Arc<Mutex<Option<Waiting>>>,
+}
+
+/// Requests that wait for an answer.
+#[derive(Debug, Default)]
+struct Waiting {
+    requests: BTreeMap<u64, oneshot::Sender<LeaderAnswer>>,
+    last_correlation: u64,
+}
+
+impl CallConnection {
+    pub(super) fn start(leader: NodeId, connection: NodeConnection, driver: &Driver) -> Arc<Self> {
+        let NodeConnection { outgoing, mut incoming } = connection;
+        let waiting = Arc::new(Mutex::new(Some(Waiting::default())));
+        let answered = Arc::clone(&waiting);
+        driver.task(async move {
+            while let Some(frame) = incoming.recv().await {
+                if let Ok(ServerMessage::QueryResponse { correlation, applied_index, outcome }) =
+                    ServerMessage::decode(&frame)
+                    && let Some(waiting) = &mut *answered.lock()
+                    && let Some(reply) = waiting.requests.remove(&correlation)
+                {
+                    // The client may have gone away.
+                    let _ = reply.send(LeaderAnswer { index: applied_index.get(), outcome });
+                }
+            }
+            *answered.lock() = None;
+        });
+        Arc::new(Self { leader, outgoing, waiting })
+    }
+
+    /// Returns true if the connection is open, and leads to `leader`.
+    pub(super) fn reaches(&self, leader: NodeId) -> bool {
+        self.leader == leader && self.waiting.lock().is_some()
+    }
+
+    /// Sends the message that `message` makes with a correlation number.
+    pub(crate) async fn ask(
+        &self,
+        message: impl FnOnce(u64) -> Frame,
+    ) -> Result<LeaderAnswer, FailedAttempt> {
+        let (reply, answer) = oneshot::channel();
+        let correlation = {
+            let mut waiting = self.waiting.lock();
+            let waiting = waiting.as_mut().ok_or_else(|| FailedAttempt::not_applied(ENDED))?;
+            waiting.last_correlation += 1;
+            waiting.requests.insert(waiting.last_correlation, reply);
+            waiting.last_correlation
+        };
+        let frame = message(correlation).map_err(FailedAttempt::not_applied)?;
+        let exchange = async {
+            self.outgoing.send(frame).await.ok()?;
+            answer.await.ok()
+        };
+        let Ok(answer) = timeout(ANSWER_TIME_MAX, exchange).await else {
+            // The next attempt uses another connection.
+            *self.waiting.lock() = None;
+            return Err(FailedAttempt::lost(SILENT));
+        };
+        answer.ok_or_else(|| FailedAttempt::lost(ENDED))
+    }
+}
