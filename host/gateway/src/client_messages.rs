@@ -1,8 +1,6 @@
 //! Decodes the messages of clients, and passes each to the part of the gateway that handles it.
 
 use bytes::Bytes;
-use quorate_core::entry::KeyedCommandHeader;
-use quorate_core::module::ModuleHash;
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, SessionCloseReason, UserMessage};
 use quorate_protocol::{DecodeError, RequestId, Version};
@@ -13,7 +11,7 @@ use super::batcher::{QueuedOperation, Requester};
 use super::client_socket::{Caller, ConnectionId};
 use super::clients::{OVERLOADED, TOO_LARGE};
 use super::connections::CommandId;
-use super::keyed_commands::KeyedCommand;
+use super::keyed_commands::{KeyedCommand, KeyedSender};
 use super::module_queries::Asker;
 use super::query_scheduler::PendingQuery;
 use super::reads::PendingRead;
@@ -89,10 +87,6 @@ impl Gateway {
                 let continuation = Continuation { session, secret, received };
                 self.open_session(id, nonce, Opening::Continue(continuation));
             }
-            (M::Query { correlation, consistency: Consistency::Linearizable, .. }, None) => {
-                let outcome = self.clients.not_leader();
-                self.deps.respond_to_query(id, Correlation::V2(correlation), 0, outcome);
-            }
             (M::Query { correlation, consistency, payload }, _) => {
                 self.query(id, Correlation::V2(correlation), consistency, None, payload);
             }
@@ -115,18 +109,15 @@ impl Gateway {
                     session,
                     payload,
                 },
-                Some(mut leader),
+                _,
             ) => {
-                let command = KeyedCommand { key, lifetime, fingerprint, module, session, payload };
-                leader.keyed_command(id, correlation, command);
+                let sender = KeyedSender::Client(session);
+                let command = KeyedCommand { key, lifetime, fingerprint, module, sender, payload };
+                self.keyed_command(id, correlation, command);
             }
             (M::KeepAlive { .. }, None) => self.redirect_session(id),
             (M::Command { request, .. } | M::Void { request, .. }, None) => {
                 self.redirect_command(id, request);
-            }
-            (M::KeyedCommand { correlation, .. }, None) => {
-                let outcome = self.clients.not_leader();
-                self.clients.respond(id, CommandId::Keyed(correlation), None, outcome);
             }
             // The client repeats these at the leader.
             (M::Acknowledge { .. } | M::CloseSession, None) => {}
@@ -139,35 +130,23 @@ impl Gateway {
             self.count_refused(id, "not-a-node", &"only nodes may name a user");
             return self.close_for_protocol_error(id);
         }
-        match (message, self.leader()) {
-            (
-                UserMessage::Command {
-                    correlation,
-                    key,
-                    lifetime,
-                    fingerprint,
-                    module,
-                    user,
-                    payload,
-                },
-                Some(mut leader),
-            ) => {
-                let (module, session, client) = (ModuleHash(module), None, String::new());
-                let header =
-                    KeyedCommandHeader { key, lifetime, fingerprint, module, session, client };
-                leader.user_command(id, correlation, header, user, payload);
+        match message {
+            UserMessage::Command {
+                correlation,
+                key,
+                lifetime,
+                fingerprint,
+                module,
+                user,
+                payload,
+            } => {
+                let sender = KeyedSender::User(user);
+                let command = KeyedCommand { key, lifetime, fingerprint, module, sender, payload };
+                self.keyed_command(id, correlation, command);
             }
-            (UserMessage::Query { correlation, user, payload }, Some(_)) => {
+            UserMessage::Query { correlation, user, payload } => {
                 let correlation = Correlation::V2(correlation);
                 self.query(id, correlation, Consistency::Linearizable, Some(user), payload);
-            }
-            (UserMessage::Command { correlation, .. }, None) => {
-                let outcome = self.clients.not_leader();
-                self.clients.respond(id, CommandId::Keyed(correlation), None, outcome);
-            }
-            (UserMessage::Query { correlation, .. }, None) => {
-                let outcome = self.clients.not_leader();
-                self.deps.respond_to_query(id, Correlation::V2(correlation), 0, outcome);
             }
             _ => self.close_for_protocol_error(id),
         }
@@ -210,6 +189,9 @@ impl Gateway {
         user: Option<String>,
         payload: Vec<u8>,
     ) {
+        if consistency == Consistency::Linearizable && self.leader().is_none() {
+            return self.deps.respond_to_query(id, correlation, 0, self.clients.not_leader());
+        }
         if !self.clients.has_right(id, |caller| caller.may_query) {
             return self.deps.respond_to_query(id, correlation, 0, Outcome::Forbidden);
         }

@@ -11,6 +11,7 @@ use quorate_core::{levels, query};
 use quorate_protocol::v2::{KeyLifetime, Outcome, SessionClaim};
 use quorate_runtime::drive::Instant;
 
+use super::Gateway;
 use super::batcher::Requester;
 use super::client_socket::ConnectionId;
 use super::clients::OVERLOADED;
@@ -20,67 +21,74 @@ use super::session_opening::{Continuation, check_claim, key_of_client};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The fields of [`ClientMessage::KeyedCommand`](quorate_protocol::v2::ClientMessage::KeyedCommand).
+/// The fields of [`ClientMessage::KeyedCommand`](quorate_protocol::v2::ClientMessage::KeyedCommand), or of a
+/// user's command.
 pub(super) struct KeyedCommand {
     pub(super) key: [u8; 16],
     pub(super) lifetime: KeyLifetime,
     pub(super) fingerprint: [u8; 16],
     pub(super) module: [u8; 32],
-    pub(super) session: Option<SessionClaim>,
+    pub(super) sender: KeyedSender,
     pub(super) payload: Vec<u8>,
 }
 
-impl Leader<'_> {
+pub(super) enum KeyedSender {
+    /// The client of the connection, perhaps in one of its sessions.
+    Client(Option<SessionClaim>),
+    /// The JSON of a user. The sending node has hashed the user's id into the idempotency key.
+    User(String),
+}
+
+impl Gateway {
     pub(super) fn keyed_command(
         &mut self,
         id: ConnectionId,
         correlation: u64,
-        command: KeyedCommand,
+        keyed: KeyedCommand,
     ) {
-        let KeyedCommand { key, lifetime, fingerprint, module, session, payload } = command;
-        let (command, bytes) = (CommandId::Keyed(correlation), payload.len());
-        let client = self.clients.client_name(id);
-        if let Err(outcome) = self.check_keyed_command(id, bytes, client.as_deref(), session) {
-            return self.clients.refuse_command(id, command, outcome);
-        }
-        let header = KeyedCommandHeader {
-            key: key_of_client(key, client.as_deref()),
-            lifetime,
-            fingerprint,
-            module: ModuleHash(module),
-            session: session.map(|claim| claim.session),
-            client: client.unwrap_or_default(),
+        let (command, bytes) = (CommandId::Keyed(correlation), keyed.payload.len());
+        let Some(mut leader) = self.leader() else {
+            return self.clients.respond(id, command, None, self.clients.not_leader());
         };
-        self.push_command(id, command, bytes, Operation::KeyedCommand { header, payload });
+        match leader.keyed_operation(id, keyed) {
+            Ok(operation) => leader.push_command(id, command, bytes, operation),
+            Err(outcome) => leader.clients.refuse_command(id, command, outcome),
+        }
+    }
+}
+
+impl Leader<'_> {
+    /// Returns the operation for the log, or the outcome of a command that is refused.
+    fn keyed_operation(&self, id: ConnectionId, keyed: KeyedCommand) -> Result<Operation, Outcome> {
+        let KeyedCommand { key, lifetime, fingerprint, module, sender, payload } = keyed;
+        self.check_command(id, payload.len())?;
+        let (module, session, client) = (ModuleHash(module), None, String::new());
+        let mut header = KeyedCommandHeader { key, lifetime, fingerprint, module, session, client };
+        match sender {
+            KeyedSender::Client(claim) => {
+                let client = self.clients.client_name(id);
+                self.check_sender(client.as_deref(), claim)?;
+                header.key = key_of_client(key, client.as_deref());
+                header.session = claim.map(|claim| claim.session);
+                header.client = client.unwrap_or_default();
+                Ok(Operation::KeyedCommand { header, payload })
+            }
+            KeyedSender::User(user) => {
+                // Otherwise the whole entry would be refused, with the commands of others.
+                if !query::levels(&*self.deps.state.view()).is_ok_and(|it| it.core >= levels::USERS)
+                {
+                    return Err(OVERLOADED);
+                }
+                Ok(Operation::UserCommand { header, user, payload })
+            }
+        }
     }
 
-    pub(super) fn user_command(
-        &mut self,
-        id: ConnectionId,
-        correlation: u64,
-        header: KeyedCommandHeader,
-        user: String,
-        payload: Vec<u8>,
-    ) {
-        let (command, bytes) = (CommandId::Keyed(correlation), payload.len());
-        if let Err(outcome) = self.check_command(id, bytes) {
-            return self.clients.refuse_command(id, command, outcome);
-        }
-        // Otherwise the whole entry would be refused, with the commands of others.
-        if !query::levels(&*self.deps.state.view()).is_ok_and(|it| it.core >= levels::USERS) {
-            return self.clients.refuse_command(id, command, OVERLOADED);
-        }
-        self.push_command(id, command, bytes, Operation::UserCommand { header, user, payload });
-    }
-
-    fn check_keyed_command(
+    fn check_sender(
         &self,
-        id: ConnectionId,
-        bytes: usize,
         client: Option<&str>,
         claim: Option<SessionClaim>,
     ) -> Result<(), Outcome> {
-        self.check_command(id, bytes)?;
         // If the session has ended, the command may be a repeat, and `core` still has the response.
         let Some(claim) = claim.filter(|claim| self.state.sessions.get(claim.session).is_some())
         else {

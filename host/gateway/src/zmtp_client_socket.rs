@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
 use quorate_runtime::metrics::{Metrics, Reason, Slug};
 use quorate_zmtp::curve::PublicKey;
 use quorate_zmtp::{ConnectionEvent, ConnectionRefusal, RoutingId, ZmtpServer};
@@ -73,8 +72,10 @@ impl ClientSocket for ZmtpClientSocket {
             let refused = metrics.client_connections_refused.get_or_create(&label);
             raise(&refused, counters.refused(refusal));
         }
-        for (reason, closed) in counters.disconnected_by_reason() {
-            raise_for(&metrics.client_connections_closed, reason, closed);
+        // Reasons that never occurred get no counter.
+        for (reason, closed) in counters.disconnected_by_reason().filter(|(_, count)| *count > 0) {
+            let label = Reason { reason: Slug(reason) };
+            raise(&metrics.client_connections_closed.get_or_create(&label), closed);
         }
     }
 
@@ -91,14 +92,6 @@ impl ClientSocket for ZmtpClientSocket {
 /// Raises a counter to the listener's count.
 fn raise(counter: &Counter, count: u64) {
     counter.inner().fetch_max(count, Ordering::Relaxed);
-}
-
-/// Raises the counter of one reason. Reasons that never occurred get no counter.
-fn raise_for(counters: &Family<Reason, Counter>, reason: &'static str, count: u64) {
-    if count > 0 {
-        let label = Reason { reason: Slug(reason) };
-        raise(&counters.get_or_create(&label), count);
-    }
 }
 
 /// Forwards events of the listener to the gateway, until one of them ends. `caller_with` finds the
