@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::limits::{ApiLimits, Counted};
 use crate::link::LeaderLink;
 use crate::problem::Problem;
-use crate::server::{ByteStream, ConnectionServer, Handshake, HttpServer, ServerOptions};
+use crate::server::{self, ByteStream, ConnectionServer, Handshake, HttpServer, ServerOptions};
 use crate::streams::Streams;
 use crate::users::{UserOptions, Users};
 
@@ -136,16 +136,7 @@ impl Api {
 
     /// Waits for `time`, but at most for `after_stop` once the node stops.
     pub(crate) async fn after(&self, time: Duration, after_stop: Duration) {
-        let stopped = async {
-            // An error means that the node was dropped.
-            let _ = self.stopping().wait_for(|stopping| *stopping).await;
-            self.driver.sleep(after_stop).await;
-        };
-        tokio::select! {
-            biased;
-            () = self.driver.sleep(time) => {}
-            () = stopped => {}
-        }
+        server::wait_unless_stopping(self.stopping(), Some(time), after_stop).await;
     }
 
     /// Describes a request that had no effect, and whose time has ended.

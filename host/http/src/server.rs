@@ -25,6 +25,7 @@ use quorate_zmtp::{AddressCounts, AddressSlot, RateLimit};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf, ReadHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{sleep, timeout};
 
 pub use self::places::Place;
 use self::places::Places;
@@ -73,7 +74,7 @@ impl<Peer: Clone + Send + Sync + 'static> Handler<Peer> for TimedRouter {
         request.extensions_mut().insert(peer.clone());
         tokio::select! {
             Ok(response) = TowerToHyperService::new(self.router.clone()).call(request) => response,
-            () = tokio::time::sleep(REQUEST_TIME_MAX), if !is_slow => (self.timeout)(),
+            () = sleep(REQUEST_TIME_MAX), if !is_slow => (self.timeout)(),
         }
     }
 }
@@ -129,7 +130,6 @@ pub struct HttpServer {
     connections: Arc<Semaphore>,
     connections_max: usize,
     accepting: TaskHandle,
-    driver: Driver,
 }
 
 impl HttpServer {
@@ -151,7 +151,7 @@ impl HttpServer {
         let connections = Arc::new(Semaphore::new(connections_max));
         let server = ConnectionServer::new(handler, options, handshake, driver.clone(), stopping);
         let accepting = driver.task(server.accept(listener, connections.clone()));
-        Ok(Self { address, stop, connections, connections_max, accepting, driver })
+        Ok(Self { address, stop, connections, connections_max, accepting })
     }
 
     /// The bound address. Its port was chosen by the operating system if 0 was configured.
@@ -164,10 +164,7 @@ impl HttpServer {
         self.stop.send_replace(true);
         self.accepting.ended().await;
         let all = u32::try_from(self.connections_max).expect("the limit is small");
-        tokio::select! {
-            _ = self.connections.acquire_many(all) => {}
-            () = self.driver.sleep(SHUTDOWN_TIME_MAX) => {}
-        }
+        let _ = timeout(SHUTDOWN_TIME_MAX, self.connections.acquire_many(all)).await;
     }
 }
 
@@ -296,7 +293,8 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
 
     pub(crate) async fn serve(self, stream: Box<dyn ByteStream>, peer: H::Peer, place: &Place) {
         let (handler, peer) = (&self.handler, &peer);
-        let (driver, options, stopping) = (&self.driver, &self.options, &self.stopping);
+        let (options, stopping) = (&self.options, &self.stopping);
+        let time_max = options.connection_time_max;
         let (reader, mut writer) = tokio::io::split(stream);
         let reader = &SharedReader(Arc::new(Mutex::new(reader)));
         let (streaming, detaching) = (&Notify::new(), &Notify::new());
@@ -349,12 +347,9 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
                             tracing::debug!(%error, "an {} connection broke", options.name);
                         }
                     }
-                    () = wind_down(driver, stopping.clone(), options.connection_time_max) => {
+                    () = wait_unless_stopping(stopping.clone(), time_max, LAST_REQUEST_TIME) => {
                         connection.as_mut().graceful_shutdown();
-                        tokio::select! {
-                            _ = connection => {}
-                            () = driver.sleep(REQUEST_TIME_MAX) => {}
-                        }
+                        let _ = timeout(REQUEST_TIME_MAX, connection).await;
                     }
                 }
             });
@@ -418,24 +413,19 @@ impl AsyncRead for SharedReader {
     }
 }
 
-/// Waits until the connection must take no further request.
-async fn wind_down(
-    driver: &Driver,
+/// Waits for `time_max`, but at most for `after_stop` once the server stops.
+pub(crate) async fn wait_unless_stopping(
     mut stopping: watch::Receiver<bool>,
-    connection_time_max: Option<Duration>,
+    time_max: Option<Duration>,
+    after_stop: Duration,
 ) {
-    let too_long = async {
-        match connection_time_max {
-            Some(time) => driver.sleep(time).await,
-            None => std::future::pending().await,
-        }
-    };
     let stopped = async {
+        // An error means that the server was dropped.
         let _ = stopping.wait_for(|stop| *stop).await;
-        driver.sleep(LAST_REQUEST_TIME).await;
+        sleep(after_stop).await;
     };
-    tokio::select! {
-        () = stopped => {}
-        () = too_long => {}
+    match time_max {
+        Some(time_max) => _ = timeout(time_max, stopped).await,
+        None => stopped.await,
     }
 }

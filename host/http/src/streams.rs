@@ -248,12 +248,8 @@ async fn encode(cluster: &Cluster, request: &RequestJson) -> Result<Vec<u8>, Pro
             cluster.driver.sleep(Duration::from_millis(100)).await;
         }
     };
-    let encoded = tokio::select! {
-        biased;
-        encoded = encode => Some(encoded),
-        () = cluster.driver.sleep(ENCODE_TIME_MAX) => None,
-    };
-    encoded.unwrap_or_else(|| Err(unavailable(&reason)))
+    let encoded = tokio::time::timeout(ENCODE_TIME_MAX, encode).await;
+    encoded.unwrap_or_else(|_| Err(unavailable(&reason)))
 }
 
 /// Closes a session, and so ends its stream on any node.
@@ -393,13 +389,6 @@ impl Drop for EventStream {
     }
 }
 
-/// Something that a stream reacts to.
-enum Step {
-    Request(ServerRequest),
-    Acknowledge(RequestId),
-    CheckRights,
-}
-
 impl EventStream {
     fn into_stream(self) -> impl Stream<Item = Result<Event, Infallible>> {
         futures::stream::unfold(self, async |mut stream| {
@@ -425,19 +414,14 @@ impl EventStream {
                     None => std::future::pending().await,
                 }
             };
-            let step = tokio::select! {
+            let request = tokio::select! {
                 biased;
-                up_to = acknowledged => Step::Acknowledge(up_to?),
-                request = self.requests.next() => Step::Request(request?),
-                () = cluster.driver.sleep(RIGHTS_INTERVAL) => Step::CheckRights,
-            };
-            let request = match step {
-                Step::Request(request) => request,
-                Step::Acknowledge(up_to) => {
-                    self.acknowledge(up_to);
+                up_to = acknowledged => {
+                    self.acknowledge(up_to?);
                     continue;
                 }
-                Step::CheckRights => continue,
+                request = self.requests.next() => request?,
+                () = cluster.driver.sleep(RIGHTS_INTERVAL) => continue,
             };
             if request.id <= self.received {
                 request.ack();
@@ -465,10 +449,8 @@ impl EventStream {
     }
 
     fn acknowledge(&mut self, up_to: RequestId) {
-        while self.unacknowledged.front().is_some_and(|request| request.id <= up_to) {
-            if let Some(request) = self.unacknowledged.pop_front() {
-                request.ack();
-            }
+        while let Some(request) = self.unacknowledged.pop_front_if(|request| request.id <= up_to) {
+            request.ack();
         }
     }
 }
