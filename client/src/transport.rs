@@ -5,6 +5,8 @@ mod curve;
 mod plain;
 mod zmq;
 
+use std::{io, sync::Arc};
+
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 
@@ -47,6 +49,20 @@ pub trait Transport: Send + Sync + 'static {
         &self,
         endpoint: String,
     ) -> BoxFuture<'static, Result<NodeConnection, TransportError>>;
+}
+
+/// Result of [`Transport::connect`].
+type Connecting = BoxFuture<'static, Result<NodeConnection, TransportError>>;
+
+/// Calls `open` with the `host:port` of `endpoint`, and names the endpoint in its error.
+fn connect_with<F>(endpoint: String, open: impl FnOnce(String) -> F) -> Connecting
+where
+    F: Future<Output = io::Result<NodeConnection>> + Send + 'static,
+{
+    let opening = open(endpoint.strip_prefix("tcp://").unwrap_or(&endpoint).to_owned());
+    Box::pin(async {
+        opening.await.map_err(|error| TransportError { endpoint, source: Arc::new(error) })
+    })
 }
 
 /// Connection to a node. It delivers whole frames in order, until it ends.

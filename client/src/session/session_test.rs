@@ -67,6 +67,14 @@ impl TestSession {
         test
     }
 
+    /// A session that is connected to `A`, and has sent the command `a` with the id 1.
+    fn with_sent_command() -> (Self, Call) {
+        let mut test = Self::connected();
+        let call = test.call(b"a");
+        assert_eq!(test.sent_ids(), [1]);
+        (test, call)
+    }
+
     fn connect(&mut self) -> oneshot::Receiver<Result<(), ConnectError>> {
         let (reply, answer) = oneshot::channel();
         self.event(SessionEvent::Connect { deadline: self.now + CALL_TIMEOUT, reply });

@@ -3,15 +3,14 @@
 use std::{fs, io, path::Path, sync::Arc};
 
 use bytes::BytesMut;
-use futures::future::BoxFuture;
 use quorate_zmtp::{
     codec::ClientHandshake,
     curve::{KeyError, PublicKey, SecretKey},
 };
 
-use super::{NodeConnection, Transport, connection::ZmtpConnection};
+use super::{Connecting, Transport, connect_with, connection::ZmtpConnection};
 use crate::{
-    KeyFileError, TransportError,
+    KeyFileError,
     protocol::{limits::FRAME_BYTES_MAX, text},
 };
 
@@ -72,31 +71,25 @@ fn read_key<K: std::str::FromStr<Err = KeyError>>(
 }
 
 impl Transport for CurveTransport {
-    fn connect(
-        &self,
-        endpoint: String,
-    ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
+    fn connect(&self, endpoint: String) -> Connecting {
         let Self { cluster_key, own_key } = self.clone();
-        Box::pin(async move {
-            let address = endpoint.strip_prefix("tcp://").unwrap_or(&endpoint);
+        connect_with(endpoint, |address| async move {
             let mut output = BytesMut::new();
             let mut handshake =
                 ClientHandshake::start(cluster_key, own_key, FRAME_BYTES_MAX, &mut output);
-            let opening = ZmtpConnection::open(address, output, move |input, output| {
+            let opening = ZmtpConnection::open(&address, output, move |input, output| {
                 handshake.advance(input, output)
             });
-            let error = match opening.await {
-                Ok(connection) => return Ok(connection.start()),
+            match opening.await {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     let text = format!(
                         "{error}; the public key may be that of another cluster, or the node has too \
                          many connections"
                     );
-                    io::Error::new(error.kind(), text)
+                    Err(io::Error::new(error.kind(), text))
                 }
-                Err(error) => error,
-            };
-            Err(TransportError { endpoint, source: Arc::new(error) })
+                opened => Ok(opened?.start()),
+            }
         })
     }
 }
@@ -111,6 +104,7 @@ mod tests {
     use tokio::sync::{mpsc, watch};
 
     use super::*;
+    use crate::NodeConnection;
 
     /// Starts a server that accepts only `client`.
     fn listen(

@@ -1,13 +1,12 @@
 //! Transport without encryption, with Quorate's own ZeroMQ code.
 
-use std::{io, sync::Arc};
+use std::io;
 
 use bytes::BytesMut;
-use futures::future::BoxFuture;
 use quorate_zmtp::codec::PlainClientHandshake;
 
-use super::{NodeConnection, Transport, connection::ZmtpConnection};
-use crate::{TransportError, protocol::limits::FRAME_BYTES_MAX};
+use super::{Connecting, Transport, connect_with, connection::ZmtpConnection};
+use crate::protocol::limits::FRAME_BYTES_MAX;
 
 /// ZeroMQ over TCP, without encryption and without the crate `zeromq`.
 ///
@@ -23,16 +22,8 @@ use crate::{TransportError, protocol::limits::FRAME_BYTES_MAX};
 pub struct PlainTransport;
 
 impl Transport for PlainTransport {
-    fn connect(
-        &self,
-        endpoint: String,
-    ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
-        Box::pin(async move {
-            match open(endpoint.strip_prefix("tcp://").unwrap_or(&endpoint)).await {
-                Ok(connection) => Ok(connection.start()),
-                Err(error) => Err(TransportError { endpoint, source: Arc::new(error) }),
-            }
-        })
+    fn connect(&self, endpoint: String) -> Connecting {
+        connect_with(endpoint, |address| async move { Ok(open(&address).await?.start()) })
     }
 }
 

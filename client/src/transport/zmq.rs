@@ -3,7 +3,7 @@
 use std::{future, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, future::BoxFuture};
+use futures::{Stream, StreamExt};
 use quorate_zmtp::tcp::{first_success, no_address};
 use tokio::{
     net::lookup_host,
@@ -16,11 +16,10 @@ use zeromq::{
 };
 
 use super::{
-    NodeConnection, Transport,
+    Connecting, NodeConnection, Transport, connect_with,
     connection::{CLOSE_TIMEOUT, WRITE_TIMEOUT},
     plain,
 };
-use crate::TransportError;
 
 /// Time after which a second connection finds out why the first one is not open yet.
 const PROBE_DELAY: Duration = Duration::from_millis(25);
@@ -44,16 +43,8 @@ const SLOT_BYTES: usize = 16 << 10;
 pub struct ZmqTransport;
 
 impl Transport for ZmqTransport {
-    fn connect(
-        &self,
-        endpoint: String,
-    ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
-        Box::pin(async move {
-            match open(endpoint.strip_prefix("tcp://").unwrap_or(&endpoint)).await {
-                Ok(connection) => Ok(connection),
-                Err(error) => Err(TransportError { endpoint, source: Arc::new(error) }),
-            }
-        })
+    fn connect(&self, endpoint: String) -> Connecting {
+        connect_with(endpoint, |address| async move { open(&address).await })
     }
 }
 

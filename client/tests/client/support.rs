@@ -48,25 +48,8 @@ impl TestNode {
 
     /// Grants the session that the client asks for.
     pub(crate) async fn grant(&mut self) {
-        let timeout_ms = 30_000;
-        let answer = match self.receive().await.unwrap() {
-            ClientMessage::CreateSession { nonce, .. } => ServerMessage::SessionCreated {
-                nonce,
-                session: SESSION,
-                secret: SECRET,
-                generation: Generation(1),
-                timeout_ms,
-            },
-            ClientMessage::ContinueSession { nonce, .. } => ServerMessage::SessionContinued {
-                nonce,
-                generation: Generation(2),
-                last_executed: RequestId(0),
-                highest_lowest_pending: RequestId(0),
-                timeout_ms,
-            },
-            other => panic!("unexpected message: {other:?}"),
-        };
-        self.send(answer).await;
+        let asked = self.receive().await.unwrap();
+        self.send(granting(asked, RequestId(0))).await;
     }
 
     /// Answers all messages until the client closes the connection. Commands and queries get their
@@ -100,6 +83,28 @@ impl TestNode {
             };
             self.send(answer).await;
         }
+    }
+}
+
+/// Returns the answer that grants the session that a client has asked for.
+pub(crate) fn granting(asked: ClientMessage, last_executed: RequestId) -> ServerMessage {
+    let timeout_ms = 30_000;
+    match asked {
+        ClientMessage::CreateSession { nonce, .. } => ServerMessage::SessionCreated {
+            nonce,
+            session: SESSION,
+            secret: SECRET,
+            generation: Generation(1),
+            timeout_ms,
+        },
+        ClientMessage::ContinueSession { nonce, .. } => ServerMessage::SessionContinued {
+            nonce,
+            generation: Generation(2),
+            last_executed,
+            highest_lowest_pending: last_executed,
+            timeout_ms,
+        },
+        other => panic!("unexpected message: {other:?}"),
     }
 }
 

@@ -5,11 +5,13 @@ use std::time::Duration;
 use quorate_client::{
     AttemptError, Client, ConnectError,
     protocol::{
-        Generation, LogIndex, RequestId, SessionId, SessionSecret,
+        LogIndex, RequestId,
         v2::{ClientMessage, Outcome, ServerMessage},
     },
 };
 use zeromq::{RouterSocket, Socket, SocketRecv, SocketSend, ZmqMessage};
+
+use crate::support::granting;
 
 struct Router {
     socket: RouterSocket,
@@ -36,24 +38,7 @@ impl Router {
 
     async fn grant(&mut self) {
         let (to, asked) = self.receive().await;
-        let answer = match asked {
-            ClientMessage::CreateSession { nonce, .. } => ServerMessage::SessionCreated {
-                nonce,
-                session: SessionId([1; 16]),
-                secret: SessionSecret([2; 32]),
-                generation: Generation(1),
-                timeout_ms: 60_000,
-            },
-            ClientMessage::ContinueSession { nonce, .. } => ServerMessage::SessionContinued {
-                nonce,
-                generation: Generation(2),
-                last_executed: RequestId(1),
-                highest_lowest_pending: RequestId(1),
-                timeout_ms: 60_000,
-            },
-            other => panic!("unexpected message: {other:?}"),
-        };
-        self.send(to, answer).await;
+        self.send(to, granting(asked, RequestId(1))).await;
     }
 
     async fn echo(&mut self) {

@@ -123,9 +123,7 @@ fn overloaded_command_without_a_caller_does_not_block_the_next_one() {
 #[test]
 fn node_can_ask_for_a_pause_of_at_most_30_s() {
     for (retry_after_ms, seconds) in [(7_000, 7), (u32::MAX, 30)] {
-        let mut test = TestSession::connected();
-        let _call = test.call(b"a");
-        assert_eq!(test.sent_ids(), [1]);
+        let (mut test, _call) = TestSession::with_sent_command();
         test.answer(1, Outcome::Overloaded { retry_after_ms });
         let until = test.now + Duration::from_secs(seconds);
         assert_eq!(test.session.commands.paused_until(), Some(until));
@@ -153,9 +151,7 @@ fn refused_command_is_voided_before_its_call_fails() {
 
 #[test]
 fn deadline_error_tells_whether_the_command_was_sent() {
-    let mut test = TestSession::connected();
-    let mut sent = test.call(b"a");
-    assert_eq!(test.sent_ids(), [1]);
+    let (mut test, mut sent) = TestSession::with_sent_command();
     test.event(SessionEvent::ConnectionLost(None));
     let mut unsent = test.call(b"b");
     let mut query = test.query();
@@ -170,9 +166,7 @@ fn deadline_error_tells_whether_the_command_was_sent() {
 
 #[test]
 fn outcome_can_be_fetched_after_the_deadline() {
-    let mut test = TestSession::connected();
-    let _call = test.call(b"a");
-    assert_eq!(test.sent_ids(), [1]);
+    let (mut test, _call) = TestSession::with_sent_command();
     test.advance(CALL_TIMEOUT);
     // The command still needs an outcome, so it is sent again.
     test.reconnect(B, 0);

@@ -4,9 +4,7 @@ use super::*;
 
 #[test]
 fn client_follows_the_named_leader() {
-    let mut test = TestSession::connected();
-    let _call = test.call(b"a");
-    assert_eq!(test.sent_ids(), [1]);
+    let (mut test, _call) = TestSession::with_sent_command();
     test.answer(1, Outcome::NotLeader { leader: Some(member("tcp://c:1")) });
     assert_eq!(test.actions(), [SessionAction::Connect("tcp://c:1".into())]);
     let nonce = test.session_nonce();
@@ -183,9 +181,7 @@ fn rejected_attempt_does_not_hide_a_takeover() {
 
 #[test]
 fn use_by_another_process_makes_outcomes_unknown() {
-    let mut test = TestSession::connected();
-    let mut call = test.call(b"a");
-    assert_eq!(test.sent_ids(), [1]);
+    let (mut test, mut call) = TestSession::with_sent_command();
     // Another process has used the session, and its first command has the same id.
     test.generation += 1;
     test.reconnect(B, 1);
@@ -217,9 +213,7 @@ fn end_of_the_session_tells_which_commands_were_sent() {
         (SessionCloseReason::Expired, SessionEndReason::Expired),
         (SessionCloseReason::ClosedByAdministrator, SessionEndReason::ClosedByAdministrator),
     ] {
-        let mut test = TestSession::connected();
-        let mut sent = test.call(b"a");
-        assert_eq!(test.sent_ids(), [1]);
+        let (mut test, mut sent) = TestSession::with_sent_command();
         let mut unsent = test.call(b"b");
         test.closed(reason);
         let error = |request_id| CallError::SessionEnded { end: end.clone(), request_id };
@@ -250,9 +244,7 @@ fn client_leaves_a_silent_node_before_the_session_expires() {
 
 #[test]
 fn unanswered_command_is_sent_again_although_the_node_answers_keep_alives() {
-    let mut test = TestSession::connected();
-    let _call = test.call(b"a");
-    assert_eq!(test.sent_ids(), [1]);
+    let (mut test, _call) = TestSession::with_sent_command();
     for timestamp in 1..10 {
         test.advance(Duration::from_millis(999));
         assert_eq!(test.sent(), []);
@@ -266,9 +258,7 @@ fn unanswered_command_is_sent_again_although_the_node_answers_keep_alives() {
 
 #[test]
 fn disconnect_fails_calls_and_keeps_the_session() {
-    let mut test = TestSession::connected();
-    let mut sent = test.call(b"a");
-    assert_eq!(test.sent_ids(), [1]);
+    let (mut test, mut sent) = TestSession::with_sent_command();
     let mut unsent = test.call(b"b");
     let (reply, mut done) = oneshot::channel();
     test.event(SessionEvent::Disconnect { reply });
@@ -339,9 +329,7 @@ fn resumed_session_returns_the_outcomes_of_the_earlier_process() {
 
 #[test]
 fn cluster_without_an_acknowledged_command_ends_the_session() {
-    let mut test = TestSession::connected();
-    let _call = test.call(b"a");
-    assert_eq!(test.sent_ids(), [1]);
+    let (mut test, _call) = TestSession::with_sent_command();
     test.succeed(1);
     test.event(SessionEvent::ConnectionLost(None));
     let nonce = test.session_nonce();
