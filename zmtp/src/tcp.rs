@@ -16,11 +16,12 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// The first connection wins. Cancel-safe.
 ///
 /// ```
+/// # use quorate_zmtp::tcp::connect_tcp;
 /// # #[tokio::main]
 /// # async fn main() -> std::io::Result<()> {
 /// let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
 /// let address = listener.local_addr()?;
-/// let stream = quorate_zmtp::tcp::connect_tcp(&address.to_string()).await?;
+/// let stream = connect_tcp(&address.to_string()).await?;
 /// assert_eq!(stream.peer_addr()?, address);
 /// # Ok(())
 /// # }

@@ -31,12 +31,6 @@ pub(crate) const NO_LEADER: &str = "the cluster has no leader";
 
 type Connecting = BoxFuture<'static, Result<NodeConnection, TransportError>>;
 
-enum ConnectionKind {
-    Memory,
-    Socket,
-    Channel,
-}
-
 #[derive(Debug)]
 pub(crate) struct LeaderLink {
     pub(crate) cluster: Cluster,
@@ -93,11 +87,16 @@ impl LeaderLink {
         if leadership.leader != Some(leader) {
             return Err("the leader changes".to_owned());
         }
-        let kind =
-            if leadership.is_leader { ConnectionKind::Memory } else { ConnectionKind::Socket };
         let endpoint = self.cluster.consensus.client_address(leader).ok_or(NO_LEADER)?;
-        let connection =
-            self.open(kind, client, endpoint).await.map_err(|error| error.to_string())?;
+        let connection = match &self.cluster.local_connections {
+            Some(local) if leadership.is_leader => {
+                let (outgoing, incoming) =
+                    local.connect(self.cluster.key.is_some().then(Caller::node));
+                NodeConnection { outgoing, incoming }
+            }
+            _ => open_socket(&self.cluster, endpoint).await.map_err(|error| error.to_string())?,
+        };
+        self.act_for(client, &connection).await;
         connection.outgoing.send(offer_revision()).await.map_err(|_| calls::ENDED)?;
         let connection = CallConnection::start(leader, connection, &self.cluster.driver);
         let mut calls = self.calls.lock();
@@ -106,32 +105,14 @@ impl LeaderLink {
         Ok(connection)
     }
 
-    /// Opens a connection on which this node acts for `client`.
-    async fn open(
-        &self,
-        kind: ConnectionKind,
-        client: &str,
-        endpoint: String,
-    ) -> Result<NodeConnection, TransportError> {
-        let is_encrypted = self.cluster.key.is_some();
-        let connection = match (kind, &self.cluster.local_connections) {
-            (ConnectionKind::Memory, Some(local)) => {
-                let (outgoing, incoming) = local.connect(is_encrypted.then(Caller::node));
-                NodeConnection { outgoing, incoming }
-            }
-            (ConnectionKind::Socket, _) | (ConnectionKind::Memory, None) => {
-                open_socket(&self.cluster, endpoint).await?
-            }
-            (ConnectionKind::Channel, _) => self.carriers.open_channel(endpoint),
-        };
-        // Without encryption, clients have no names.
-        let act_for =
-            is_encrypted.then(|| ClientMessage::ActFor { client: client.to_owned() }.encode());
-        if let Some(Ok(frame)) = act_for {
+    /// Tells the leader for which client this node uses a connection. Without encryption, clients have no names.
+    async fn act_for(&self, client: &str, connection: &NodeConnection) {
+        if self.cluster.key.is_some()
+            && let Ok(frame) = (ClientMessage::ActFor { client: client.to_owned() }).encode()
+        {
             // If the connection has ended already, the next message fails.
             let _ = connection.outgoing.send(frame).await;
         }
-        Ok(connection)
     }
 }
 
@@ -154,6 +135,10 @@ pub(crate) struct SessionTransport {
 impl Transport for SessionTransport {
     fn connect(&self, endpoint: String) -> Connecting {
         let Self { link, client } = self.clone();
-        Box::pin(async move { link.open(ConnectionKind::Channel, &client, endpoint).await })
+        let channel = link.carriers.open_channel(endpoint);
+        Box::pin(async move {
+            link.act_for(&client, &channel).await;
+            Ok(channel)
+        })
     }
 }

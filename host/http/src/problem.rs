@@ -33,7 +33,7 @@ pub(crate) enum EarlierSender {
     Node,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub(crate) struct Problem {
     /// `urn:quorate:` and a stable slug.
     #[serde(rename = "type")]
@@ -66,14 +66,6 @@ struct NamedError {
     /// Not parsed, so that large numbers stay exact.
     fields: Box<RawValue>,
 }
-
-impl PartialEq for NamedError {
-    fn eq(&self, other: &Self) -> bool {
-        self.error == other.error && self.fields.get() == other.fields.get()
-    }
-}
-
-impl Eq for NamedError {}
 
 fn serialize_status<S: serde::Serializer>(
     status: &StatusCode,
