@@ -2,9 +2,11 @@
 
 mod background;
 mod clients;
+mod cluster;
 mod history;
+mod http_port;
+mod input;
 mod module_log;
-mod question;
 mod rust_project;
 mod sources;
 mod typescript_project;
@@ -13,17 +15,17 @@ mod watch;
 use std::collections::BTreeMap;
 use std::fs;
 use std::future::pending;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use futures::future::{join_all, select_all};
-use quorate_core::state::Fault;
-use quorate_node::Node;
 use quorate_node::config::{BindAddress, Config, Endpoint, ModuleSource, Peers};
 use quorate_raft::network::tls::node_name;
 use tokio::time::Instant;
 
+use self::cluster::Cluster;
 use self::history::History;
+use self::input::Input;
 use self::rust_project::RustProject;
 use self::typescript_project::TypeScriptProject;
 use self::watch::Watch;
@@ -32,8 +34,7 @@ use crate::client::identity;
 use crate::error::{CliError, Result};
 use crate::exit_code::Exit;
 use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
-use crate::local_node::errors::{node_error, start_error};
-use crate::local_node::runtime::{driver, reusing_compiler, run_nodes};
+use crate::local_node::runtime::{reusing_compiler, run_nodes};
 use crate::module_crate::{CrateArgs, enclosing_project};
 use crate::module_file::admission::engine;
 use crate::options::GlobalArgs;
@@ -47,6 +48,9 @@ Prints the HTTP address, the client endpoints, and `ready` when the cluster acce
 Without --module or --watch, it serves the built-in module kv. Without --data-dir, the data is
 deleted when the command ends.
 Keeps an archive of its recent past, so `quorate backup history` needs no --from.
+
+While it runs, type `stop 1`, `stop leader` or `start 1` to stop or start a node. The HTTP address
+answers as long as a majority of the nodes runs.
 
 With --watch, run it in the directory of a module. Each saved file is then built and deployed over
 the data, and the clients that Cargo.toml or package.json names are generated again
@@ -97,6 +101,11 @@ pub(crate) struct DevArgs {
 }
 
 impl DevArgs {
+    /// Returns the printed HTTP address for 1, and that of the node for other ids.
+    fn http_address(&self, id: u16) -> SocketAddr {
+        loopback(self.client_port + HTTP_PORT_OFFSET + (id - 1))
+    }
+
     fn watched_module(&self) -> Option<CrateArgs> {
         let package = self.package.clone();
         self.watch.then(|| CrateArgs { dir: ".".into(), package, offline: self.offline })
@@ -135,7 +144,7 @@ pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
         })?;
         make_keys(&data.join(KEYS), args.nodes)?;
     }
-    run_nodes(cluster(args, data, options))
+    run_nodes(run_cluster(args, data, options))
 }
 
 /// Makes the keys of the nodes and of an operator, unless an earlier run has made them.
@@ -148,7 +157,7 @@ fn make_keys(folder: &Path, nodes: u16) -> Result<()> {
     (1..=nodes).try_for_each(|id| keys.add_node(u64::from(id), "127.0.0.1", None).map(drop))
 }
 
-async fn cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
+async fn run_cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
     let mut signals = Signals::new()?;
     let compiler = reusing_compiler().shared();
     let mut project = None;
@@ -160,24 +169,28 @@ async fn cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
             WatchedProject::Rust(RustProject::new(module, engine, options.is_colored())?)
         });
     }
-    let mut nodes = Vec::new();
-    let kept_data = args.data_dir.as_deref();
+    let mut cluster = Cluster::new(args, data, compiler);
+    let served = Box::pin(serve(&mut cluster, project, &mut signals, args, data, options)).await;
+    cluster.shut_down().await?;
+    served.map(|()| Exit::OK)
+}
+
+/// Starts the nodes, and serves until a signal arrives or a node fails.
+async fn serve(
+    cluster: &mut Cluster<'_>,
+    project: Option<WatchedProject>,
+    signals: &mut Signals,
+    args: &DevArgs,
+    data: &Path,
+    options: &GlobalArgs,
+) -> Result<()> {
     for id in 1..=args.nodes {
-        let config = config(args, id, data);
-        let node_data = kept_data.map(|data| node_directory(data, id));
-        match Node::start(config, driver()?, Some(compiler.clone())).await {
-            Ok(node) => nodes.push(node),
-            Err(error) => {
-                shut_down(nodes, kept_data).await?;
-                return Err(start_error(&error, node_data.as_deref()));
-            }
-        }
+        cluster.start(id).await?;
     }
-    // Any node would do.
-    if let Some(http) = nodes.first().and_then(Node::http_address) {
-        print(&format!("http   http://{http}"))?;
-    }
-    for node in &nodes {
+    let running = &cluster.running();
+    http_port::listen(args.http_address(1), running.clone()).await?;
+    print(&format!("http   http://{}", args.http_address(1)))?;
+    for node in cluster.nodes() {
         print(&format!("client tcp://{}", node.client_address()))?;
     }
     let operator = args.secure.then(|| data.join(KEYS).join(FIRST_OPERATOR));
@@ -185,49 +198,43 @@ async fn cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
         print(&format!("export QUORATE_IDENTITY={}", operator.display()))?;
     }
     // Scripts read the addresses from standard output, so remarks go to standard error.
-    match kept_data {
+    match &args.data_dir {
         Some(data) => eprintln!("data   kept in {}", data.display()),
         None => {
             eprintln!("data   temporary, deleted when this command ends; --data-dir DIR keeps it")
         }
     }
+    let endpoints = cluster.nodes().map(|node| node.client_address().into()).collect();
+    let options = &GlobalArgs { endpoints, identity: operator, ..options.clone() };
+    identity::load(options)?;
+    let (history, input) = (History::open(data)?, &Input::open());
     let work = async {
-        let endpoints = nodes.iter().map(|node| node.client_address().into()).collect();
-        let options = GlobalArgs { endpoints, identity: operator, ..options.clone() };
-        identity::load(&options)?;
-        let history = History::open(data, &nodes)?;
-        let serve = async {
-            let Some(project) = project else {
-                join_all(nodes.iter().map(Node::ready)).await;
-                history.begun().await;
-                name_module(&nodes[0], args, &options).await?;
-                print("ready")?;
-                return pending().await;
-            };
-            match project {
-                WatchedProject::Rust(it) => Watch::run(it, &nodes, args, &options).await,
-                WatchedProject::TypeScript(it) => Watch::run(*it, &nodes, args, &options).await,
+        match project {
+            Some(WatchedProject::Rust(it)) => Watch::run(it, running, input, args, options).await,
+            Some(WatchedProject::TypeScript(it)) => {
+                Watch::run(*it, running, input, args, options).await
             }
-        };
-        tokio::select! {
-            served = serve => served,
-            Err(error) = Box::pin(history.keep(&nodes, &options)) => Err(error),
+            None => {
+                let node = running.first().await;
+                history.begun().await;
+                name_module(node.admin, args, options).await?;
+                input.announce_ready(options)?;
+                pending().await
+            }
         }
     };
-    let result = tokio::select! {
+    tokio::select! {
         // Ctrl-C also ends the compiler, whose failure is then of no interest.
         biased;
-        _ = signals.next() => Ok(()),
-        _ = select_all(nodes.iter().map(Node::failed)) => Ok(()),
+        result = cluster.obey(input, signals, options) => result,
         result = work => result,
-    };
-    shut_down(nodes, kept_data).await?;
-    result.map(|()| Exit::OK)
+        Err(error) = Box::pin(history.keep(running, options)) => Err(error),
+    }
 }
 
 /// Says which module is active. With kept data, this need not be the one of `--module`.
-async fn name_module(node: &Node, args: &DevArgs, options: &GlobalArgs) -> Result<()> {
-    let admin = node.admin_address().to_string();
+async fn name_module(admin: SocketAddr, args: &DevArgs, options: &GlobalArgs) -> Result<()> {
+    let admin = admin.to_string();
     let overview = AdminClient::new(&admin, Instant::now() + options.timeout).modules().await;
     let overview = overview.map_err(|error| CliError::host(format!("{admin}: {error}")))?;
     let Some(active) = overview.history.last() else { return Ok(()) };
@@ -241,16 +248,8 @@ async fn name_module(node: &Node, args: &DevArgs, options: &GlobalArgs) -> Resul
     Ok(())
 }
 
-/// Stops all nodes. Returns the error of the first one that has failed.
-async fn shut_down(nodes: Vec<Node>, kept_data: Option<&Path>) -> Result<()> {
-    let stopped = join_all(nodes.into_iter().map(Node::shutdown)).await;
-    let failed = (1..).zip(stopped).find_map(|(id, stopped)| Some((id, stopped.err()?)));
-    let Some((id, fault)) = failed else {
-        return Ok(());
-    };
-    let fault = Fault { message: format!("node {id}: {fault}"), ..fault };
-    let node_data = kept_data.map(|data| node_directory(data, id));
-    Err(node_error(&fault, node_data.as_deref()))
+fn loopback(port: u16) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], port))
 }
 
 fn node_directory(data: &Path, id: u16) -> PathBuf {
@@ -260,16 +259,16 @@ fn node_directory(data: &Path, id: u16) -> PathBuf {
 fn config(args: &DevArgs, id: u16, data: &Path) -> Config {
     let nodes = args.nodes;
     let port = |of: u16, id: u16| args.client_port + of * nodes + (id - 1);
-    let address = |port| std::net::SocketAddr::from(([127, 0, 0, 1], port));
-    let peer = |id: u16| (u64::from(id), Endpoint::from(address(port(1, id))));
+    let peer = |id: u16| (u64::from(id), Endpoint::from(loopback(port(1, id))));
 
     let mut config = Config::default();
     config.node.id = Some(u64::from(id));
     config.node.data_dir = node_directory(data, id);
-    config.listen.client = BindAddress(address(port(0, id)));
-    config.listen.raft = BindAddress(address(port(1, id)));
-    config.listen.admin = address(port(2, id));
-    config.listen.http = Some(address(args.client_port + HTTP_PORT_OFFSET + (id - 1)));
+    config.listen.client = BindAddress(loopback(port(0, id)));
+    config.listen.raft = BindAddress(loopback(port(1, id)));
+    config.listen.admin = loopback(port(2, id));
+    // The first HTTP port must not close with the first node.
+    config.listen.http = Some(if id == 1 { loopback(0) } else { args.http_address(id) });
     // The development server of a web page can use any port.
     config.http.origins = ["localhost", "127.0.0.1"].map(|host| format!("http://{host}")).into();
     config.cluster.peers = Peers((1..=nodes).map(peer).collect::<BTreeMap<_, _>>());
@@ -293,7 +292,7 @@ mod tests {
     fn ports_do_not_overlap() {
         for (nodes, client_port) in [(1, 7400), (3, 7400), (9, 65477)] {
             let args = DevArgs { nodes, client_port, ..DevArgs::default() };
-            let mut ports = Vec::new();
+            let mut ports = vec![args.http_address(1)];
             for id in 1..=nodes {
                 let config = config(&args, id, Path::new("data"));
                 assert_eq!(config.listen.client.0.port(), client_port + id - 1);

@@ -1,8 +1,8 @@
 //! Uses a cluster of `quorate dev` from the command line.
 
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::net::TcpListener;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use quorate_tests::free_ports;
@@ -13,7 +13,10 @@ const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 /// A running `quorate dev`. It is killed if the test fails.
 pub(crate) struct Dev {
     child: Child,
-    lines: Vec<String>,
+    /// The output before `ready`.
+    pub(crate) lines: Vec<String>,
+    output: Lines<BufReader<ChildStdout>>,
+    pub(crate) port: u16,
     pub(crate) endpoint: String,
 }
 
@@ -34,17 +37,13 @@ pub(crate) fn start_with(mut quorate: Command, nodes: u16, flags: &[&str]) -> De
     let mut child = quorate
         .args(["dev", "--nodes", &nodes.to_string(), "--client-port", &port.to_string()])
         .args(flags)
+        .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut lines = Vec::new();
-    for line in BufReader::new(child.stdout.take().unwrap()).lines() {
-        lines.push(line.unwrap());
-        if lines.last().unwrap() == "ready" {
-            break;
-        }
-    }
-    Dev { child, lines, endpoint: format!("tcp://127.0.0.1:{port}") }
+    let mut output = BufReader::new(child.stdout.take().unwrap()).lines();
+    let lines = output.by_ref().map(Result::unwrap).take_while(|line| line != "ready").collect();
+    Dev { child, lines, output, port, endpoint: format!("tcp://127.0.0.1:{port}") }
 }
 
 impl Dev {
@@ -60,6 +59,20 @@ impl Dev {
         let errors = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{arguments:?}: {errors}");
         serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    /// Types lines, and returns the next line of the output.
+    fn order(&mut self, lines: &str) -> String {
+        writeln!(self.child.stdin.as_ref().unwrap(), "{lines}").unwrap();
+        self.output.next().unwrap().unwrap()
+    }
+
+    /// Sends a request to the printed HTTP address, and returns the body of the response.
+    fn post(&self, path: &str, body: &str) -> String {
+        let url = format!("http://127.0.0.1:{}/v1/{path}", self.port + 50);
+        let output = Command::new("curl").args(["-sS", &url, "-d", body]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 
     /// Sends a signal and returns the exit code.
@@ -123,7 +136,7 @@ fn used_address_is_reported() {
 #[test]
 fn cluster_works_from_the_command_line() {
     let dev = start(3);
-    assert_eq!(dev.lines.len(), 5, "{:?}", dev.lines);
+    assert_eq!(dev.lines.len(), 4, "{:?}", dev.lines);
     assert_eq!(dev.lines[1], format!("client {}", dev.endpoint));
 
     let set = dev.json(&["call", r#"{"set":{"key":"a","value":"1"}}"#]);
@@ -149,6 +162,38 @@ fn cluster_works_from_the_command_line() {
     check_stream(&dev);
     check_completion(&dev);
     assert_eq!(dev.stop("-TERM"), Some(0));
+}
+
+#[test]
+fn nodes_can_be_stopped_and_started_without_a_loss() {
+    let errors = tempfile::NamedTempFile::new().unwrap();
+    let mut quorate = Command::new(QUORATE);
+    quorate.stderr(errors.reopen().unwrap());
+    let mut dev = start_with(quorate, 3, &["--module", "counter"]);
+    assert_eq!(dev.post("call/add", "1"), "1");
+
+    let said = dev.order("stop 4\nstart 1\nhalt\nstop 1");
+    assert!(said.starts_with("stopped node 1; node ") && said.ends_with(" leads"), "{said}");
+    let leader = said.split(' ').nth(4).unwrap();
+    assert_eq!(dev.post("call/add", "2"), "3");
+    let errors = std::fs::read_to_string(errors.path()).unwrap();
+    for cause in ["there is no node `4`", "node 1 runs already", "`halt` is not an order"] {
+        assert!(errors.contains(cause), "{errors}");
+    }
+    assert!(!errors.contains("to stop or start a node"), "a pipe needs no hint: {errors}");
+
+    let said = dev.order("stop leader");
+    assert!(said.starts_with(&format!("stopped node {leader}; no node leads")), "{said}");
+    let refusal = dev.post("query", "null");
+    assert!(refusal.contains("no majority"), "{refusal}");
+
+    assert!(dev.order("start 1").ends_with(" leads"));
+    // The end of the input changes nothing.
+    drop(dev.child.stdin.take());
+    // The nodes may need a moment to notice the majority.
+    let mut answers = (0..100).map(|_| dev.post("query", "null"));
+    assert_eq!(answers.find(|answer| !answer.contains("no majority")).unwrap(), "3");
+    assert_eq!(dev.stop("-INT"), Some(0));
 }
 
 fn check_cleanup_after(signal: &str) {

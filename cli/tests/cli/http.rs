@@ -61,21 +61,10 @@ fn without_secret(line: &str) -> String {
 
 #[test]
 fn commands_of_the_documentation_work() {
-    if Command::new("curl").arg("--version").output().is_err() {
-        eprintln!("skipped: curl is not installed");
-        return;
-    }
-    let port = quorate_tests::free_ports();
-    let mut dev = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    let dev = dev.args(["dev", "--client-port", &port.to_string()]).stdout(Stdio::piped());
-    let mut dev = Running(dev.spawn().unwrap());
-    let lines: Vec<_> = BufReader::new(dev.0.stdout.take().unwrap())
-        .lines()
-        .map(Result::unwrap)
-        .take_while(|line| line != "ready")
-        .collect();
+    let dev = crate::dev::start(3);
+    let port = dev.port;
     let address = format!("localhost:{}", port + 50);
-    assert_eq!(lines[0], format!("http   http://127.0.0.1:{}", port + 50));
+    assert_eq!(dev.lines[0], format!("http   http://127.0.0.1:{}", port + 50));
 
     let document = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/call/http.md");
     let examples = examples(&fs::read_to_string(document).unwrap());
@@ -89,7 +78,7 @@ fn commands_of_the_documentation_work() {
     for language in ["ts", "py"] {
         let generated = Command::new(env!("CARGO_BIN_EXE_quorate"))
             .args(["generate", language])
-            .env("QUORATE_ENDPOINTS", format!("tcp://127.0.0.1:{port}"))
+            .env("QUORATE_ENDPOINTS", &dev.endpoint)
             .output()
             .unwrap();
         assert!(generated.status.success(), "{generated:?}");

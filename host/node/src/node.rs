@@ -217,6 +217,11 @@ impl Node {
         self.http.as_ref().map(HttpServer::address)
     }
 
+    /// Returns true if this node leads, and serves clients.
+    pub fn is_serving(&self) -> bool {
+        self.group.gateway().is_serving()
+    }
+
     /// Waits until the cluster has a leader and a module. Cancel-safe.
     pub fn ready(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.group.ready())

@@ -1,15 +1,15 @@
 //! The archive that `quorate dev` keeps of its own cluster, for `quorate backup history` and its siblings.
 
 use std::convert::Infallible;
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use futures::future::join_all;
 use quorate_backup::{Copier, CopyStatus, Directory, Policy};
-use quorate_node::Node;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::cluster::Running;
 use crate::commands::backup::nodes::Nodes;
 use crate::error::{CliError, Result};
 use crate::local_node::runtime::driver;
@@ -30,28 +30,31 @@ const POLICY: Policy = Policy {
 };
 const FIRST_SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// Returns the directory of the archive, which the nodes tell the CLI.
+pub(super) fn directory(data: &Path) -> Result<PathBuf> {
+    std::path::absolute(data.join(DIRECTORY)).map_err(|error| unwritable(data, &error))
+}
+
+fn unwritable(data: &Path, error: &io::Error) -> CliError {
+    CliError::host(format!("cannot write to {}: {error}", data.display()))
+}
+
 pub(super) struct History {
     store: Directory,
     status: watch::Sender<CopyStatus>,
 }
 
 impl History {
-    /// Creates the archive, and lets the nodes tell the CLI where it is.
-    pub(super) fn open(data: &Path, nodes: &[Node]) -> Result<Self> {
-        let failed = |error| CliError::host(format!("cannot write to {}: {error}", data.display()));
-        let path = std::path::absolute(data.join(DIRECTORY)).map_err(failed)?;
-        let store = Directory::create(&path).map_err(failed)?;
-        for node in nodes {
-            node.announce_archive(path.display().to_string());
-        }
+    pub(super) fn open(data: &Path) -> Result<Self> {
+        let store = Directory::create(&directory(data)?).map_err(|it| unwritable(data, &it))?;
         Ok(Self { store, status: watch::Sender::default() })
     }
 
     /// Copies until it is cancelled. `options` name the nodes.
-    pub(super) async fn keep(&self, nodes: &[Node], options: &GlobalArgs) -> Result<Infallible> {
+    pub(super) async fn keep(&self, running: &Running, options: &GlobalArgs) -> Result<Infallible> {
         let (source, driver) = (&Nodes::new(options.clone()), &driver()?);
         let Self { store, status } = self;
-        join_all(nodes.iter().map(Node::ready)).await;
+        running.first().await;
         Ok(Copier { source, store, policy: POLICY, driver, status }.run().await)
     }
 

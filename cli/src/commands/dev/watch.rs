@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use quorate_admin_api::Mode;
-use quorate_node::Node;
 use quorate_schema::{Impact, Schema};
 use tokio::time::Instant;
 
+use super::cluster::Running;
+use super::input::Input;
 use super::sources::{SourceState, Sources};
-use super::{DevArgs, clients, module_log, question};
+use super::{DevArgs, clients, module_log};
 use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};
 use crate::error::{CliError, Result, Slug};
 use crate::module_file::relative;
@@ -22,7 +23,7 @@ use crate::terminal::escape::one_line;
 use crate::terminal::output::print;
 
 /// A developer changes clients and module together, so a break is only a warning.
-static ACTIVATION: ActivationArgs = ActivationArgs {
+const ACTIVATION: ActivationArgs = ActivationArgs {
     argument: None,
     wait: Duration::from_secs(600),
     force: false,
@@ -50,9 +51,10 @@ pub(super) struct Build {
 
 pub(super) struct Watch<'a, P> {
     project: P,
-    nodes: &'a [Node],
+    running: &'a Running,
+    input: &'a Input,
     args: &'a DevArgs,
-    /// Has the endpoints and the identity for `nodes`.
+    /// Has the endpoints and the identity for the nodes.
     options: &'a GlobalArgs,
     /// The sources when the newest build began.
     built: SourceState,
@@ -63,13 +65,14 @@ impl<'a, P: Project> Watch<'a, P> {
     /// Returns only if the output is closed. Cancel-safe.
     pub(super) async fn run(
         project: P,
-        nodes: &'a [Node],
+        running: &'a Running,
+        input: &'a Input,
         args: &'a DevArgs,
         options: &'a GlobalArgs,
     ) -> Result<()> {
         let built = project.sources().state();
-        let watch = Self { project, nodes, args, options, built, is_ready: false };
-        let logs = nodes.iter().enumerate().map(|(at, node)| module_log::follow(node, at == 0));
+        let watch = Self { project, running, input, args, options, built, is_ready: false };
+        let logs = (1..=args.nodes).map(|id| module_log::follow(id, running));
         tokio::try_join!(Box::pin(watch.repeat()), try_join_all(logs)).map(drop)
     }
 
@@ -92,7 +95,7 @@ impl<'a, P: Project> Watch<'a, P> {
 
     /// Reports all errors itself, except a closed output.
     async fn deploy(&mut self, build: &Build, mut start: Instant) -> Result<()> {
-        join_all(self.nodes.iter().map(Node::ready)).await;
+        self.running.first().await;
         let deployed = match self.deploy_over_data(&build.code).await {
             Err(error) if concerns_data(&error) => {
                 if !self.may_start_empty(error).await {
@@ -131,7 +134,7 @@ impl<'a, P: Project> Watch<'a, P> {
             print(&format!("built {name} in {seconds:.1} s; the module is unchanged"))?;
         }
         if !std::mem::replace(&mut self.is_ready, true) {
-            print("ready")?;
+            self.input.announce_ready(self.options)?;
         }
         Ok(())
     }
@@ -139,7 +142,8 @@ impl<'a, P: Project> Watch<'a, P> {
     async fn deploy_over_data(&self, code: &Bytes) -> Result<DeployOutput> {
         // The built-in module of a new cluster may have the same name. It is no older version.
         if !self.is_ready && self.args.module.is_none() {
-            let history = Deployment::new(&ACTIVATION, self.options)?.overview().await?.history;
+            let activation = ACTIVATION;
+            let history = Deployment::new(&activation, self.options)?.overview().await?.history;
             if matches!(&history[..], [first] if first.name == "kv") {
                 match self.deploy_as(Mode::Install, code).await {
                     Err(error) if error.slug() == Slug::ModuleNotEmpty => {}
@@ -150,10 +154,22 @@ impl<'a, P: Project> Watch<'a, P> {
         self.deploy_as(Mode::Auto, code).await
     }
 
+    /// Waits for the running nodes only, so it begins again when a node stops or starts.
     async fn deploy_as(&self, mode: Mode, code: &Bytes) -> Result<DeployOutput> {
-        let mut deployment = Deployment::new(&ACTIVATION, self.options)?;
-        let active = deployment.overview().await?.active;
-        deployment.deploy(code, mode, active).await
+        loop {
+            let count = self.running.wait_for(|nodes| Some(nodes.len())).await;
+            let force = count < usize::from(self.args.nodes);
+            let activation = ActivationArgs { force, ..ACTIVATION };
+            let deploy = async {
+                let mut deployment = Deployment::new(&activation, self.options)?;
+                let active = deployment.overview().await?.active;
+                deployment.deploy(code, mode, active).await
+            };
+            tokio::select! {
+                deployed = deploy => return deployed,
+                () = self.running.wait_for(|nodes| (nodes.len() != count).then_some(())) => {}
+            }
+        }
     }
 
     /// Reports that the data does not fit, and asks the user. Saving a file takes the question back.
@@ -176,7 +192,7 @@ impl<'a, P: Project> Watch<'a, P> {
             eprintln!("deleting the data, because of --yes");
             return true;
         }
-        if !question::can_ask() {
+        if !self.input.can_ask() {
             let first =
                 self.args.data_dir.as_ref().map(|it| format!("delete {} and ", it.display()));
             eprintln!(
@@ -187,7 +203,7 @@ impl<'a, P: Project> Watch<'a, P> {
             return false;
         }
         let answer = async {
-            if !question::ask("Delete the data, and start empty?").await {
+            if !self.input.ask("Delete the data, and start empty?").await {
                 eprintln!("not deployed; waiting for a saved file");
                 pending().await
             }
