@@ -30,6 +30,7 @@ mod restored;
 mod scrubs;
 mod session_admin;
 mod sessions;
+mod simulation;
 mod simulator;
 mod users;
 mod version_1;

@@ -1,0 +1,678 @@
+//! The nodes of a simulation.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use quorate_core::limits::Limits;
+use quorate_core::query;
+use quorate_core::records::MembershipPlan;
+use quorate_engine::Engine;
+use quorate_gateway::client_socket::ClientSocketEvent;
+use quorate_gateway::genesis::Genesis;
+use quorate_node::Members;
+use quorate_node::admin::HttpError;
+use quorate_node::config::JoinToken;
+use quorate_node::modules::ModuleLog;
+use quorate_node::{Environment, RaftGroup, Settings, StartError, Tuning};
+use quorate_raft::membership::Membership;
+use quorate_raft::runtime::seed_thread;
+use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::Metrics;
+use quorate_storage::log;
+use quorate_storage::memory_disk::{Fault, MemoryDisk};
+use quorate_storage::state;
+use rand_chacha::ChaCha12Rng;
+use rand_core::Rng;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::simulation::client_socket::{Clients, SimulatedClientSocket};
+use crate::simulation::deployments::{Deployments, PROBE, SharedCodeCache};
+use crate::simulation::http::NodeApi;
+use crate::simulation::invariants::Invariants;
+use crate::simulation::memory_node::{self, raft_address};
+use crate::simulation::network::{Network, NodeEnd};
+use crate::simulation::randomness::generator;
+use crate::simulation::trace::{Party, Trace};
+use crate::simulation::transport::SimulatedTransport;
+
+/// 2026-01-01T00:00:00Z.
+const WALL_START_US: u64 = 1_767_225_600_000_000;
+/// Largest difference between two wall clocks at the start.
+const WALL_SKEW_US: i64 = 2_000_000;
+
+/// A node takes no more appends while it has more committed entries than this to apply.
+pub const APPLY_LAG_MAX: u64 = 8;
+/// Largest drift of a wall clock, in parts per million.
+const DRIFT_PPM_MAX: i64 = 500;
+/// Same as in `quorate serve`.
+const TRANSFER_TIME: Duration = Duration::from_secs(3);
+/// Time for a node to start, or to join the cluster.
+const START_TIME: Duration = Duration::from_secs(10);
+/// Time for a leader to change the membership plan.
+const CHANGE_TIME: Duration = Duration::from_secs(2);
+/// Number of leaders that an operator asks for a change, one after the other.
+const CHANGE_ATTEMPTS: u32 = 10;
+/// No more nodes join after this one, so that a run stays short.
+const LAST_ID: u64 = 7;
+
+pub const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// A simulated cluster. A removed node stays in it until it has noticed its removal.
+pub struct Cluster {
+    random: ChaCha12Rng,
+    network: Network,
+    trace: Trace,
+    invariants: Invariants,
+    genesis: Arc<Genesis>,
+    code_cache: SharedCodeCache,
+    deployments: Deployments,
+    nodes: BTreeMap<u64, Node>,
+    begin: tokio::time::Instant,
+    /// End of the log of each stopped node.
+    log_ends: BTreeMap<u64, u64>,
+    /// Node with a wrong wall clock.
+    bad_clock: u64,
+    /// Difference between the fastest of the other wall clocks and the clock of the simulation.
+    good_ahead_us: Arc<AtomicI64>,
+    /// Sum of the jumps of all wall clocks.
+    jumped_us: i64,
+}
+
+struct Node {
+    disk: MemoryDisk,
+    /// Address for other nodes.
+    raft: String,
+    /// Invitation of a node that did not form the cluster.
+    join: Option<JoinToken>,
+    /// The node was killed while it joined. The cluster may know it, and refuse it from now on.
+    was_killed_joining: bool,
+    wall_offset_us: i64,
+    /// Drift of the wall clock, in parts per million.
+    drift_ppm: i64,
+    running: Option<Running>,
+}
+
+impl Node {
+    fn new(id: u64, join: Option<JoinToken>, random: &mut ChaCha12Rng) -> Self {
+        Self {
+            disk: MemoryDisk::new(),
+            raft: raft_address(id),
+            join,
+            was_killed_joining: false,
+            wall_offset_us: i64::from(random.next_u32()) % WALL_SKEW_US - WALL_SKEW_US / 2,
+            drift_ppm: i64::from(random.next_u32()) % (2 * DRIFT_PPM_MAX) - DRIFT_PPM_MAX,
+            running: None,
+        }
+    }
+}
+
+struct Running {
+    driver: Driver,
+    group: RaftGroup,
+    http: NodeApi,
+}
+
+impl Cluster {
+    /// Creates a cluster in which no node runs.
+    pub fn new(
+        seed: u64,
+        nodes: u64,
+        network: Network,
+        trace: Trace,
+        invariants: Invariants,
+    ) -> Self {
+        seed_thread(seed);
+        let limits =
+            Limits { session_timeout_ms: SESSION_TIMEOUT.as_millis() as u32, ..Limits::default() };
+        let mut random = generator(seed, 2);
+        let nodes: BTreeMap<u64, Node> =
+            (1..=nodes).map(|id| (id, Node::new(id, None, &mut random))).collect();
+        let bad_clock = 1 + random.next_u64() % nodes.len() as u64;
+        let begin = tokio::time::Instant::now();
+        let good_ahead_us = Arc::new(AtomicI64::new(WALL_SKEW_US));
+        let ahead = Arc::clone(&good_ahead_us);
+        invariants.set_good_clock(Arc::new(move || {
+            let now_us = WALL_START_US + begin.elapsed().as_micros() as u64;
+            now_us.saturating_add_signed(ahead.load(Ordering::Relaxed))
+        }));
+        let cluster = Self {
+            nodes,
+            random,
+            network,
+            trace,
+            invariants,
+            genesis: Arc::new(Genesis::new(limits, PROBE.to_vec())),
+            code_cache: SharedCodeCache::default(),
+            deployments: Deployments::default(),
+            begin,
+            log_ends: BTreeMap::new(),
+            bad_clock,
+            good_ahead_us,
+            jumped_us: 0,
+        };
+        cluster.update_good_clocks();
+        cluster
+    }
+
+    pub fn ids(&self) -> Vec<u64> {
+        self.nodes.keys().copied().collect()
+    }
+
+    pub async fn start(&mut self, id: u64) {
+        self.start_within(id, START_TIME).await;
+    }
+
+    /// Starts a node, and kills it if it has not started after `time_max`.
+    pub async fn start_within(&mut self, id: u64, time_max: Duration) {
+        let Some(node) = self.nodes.get(&id) else {
+            return;
+        };
+        let name = Party::Node(id);
+        let (disk, raft) = (node.disk.clone(), node.raft.clone());
+        let (driver, clients, events, started) = self.start_on(id, disk, time_max).await;
+        let group = match started {
+            Some(Ok(group)) => group,
+            failed => {
+                self.nodes[&id].disk.lose_power(&mut |_| 1);
+                driver.switch_off().await;
+                return self.not_started(id, failed.and_then(Result::err));
+            }
+        };
+        self.trace.event(name, format_args!("started at {raft}"));
+        self.invariants.watch(id, &driver, &group);
+        let http = NodeApi::start(id, &driver, &group, &self.network, &self.trace);
+        let service = group.service();
+        let end = NodeEnd { driver: driver.clone(), service, events, clients, http: http.api() };
+        self.network.attach(id, raft, end);
+        let node = self.nodes.get_mut(&id).expect("a node of the cluster");
+        node.running = Some(Running { driver, group, http });
+    }
+
+    /// Starts all nodes that do not run, or have failed.
+    pub async fn start_all(&mut self) {
+        for id in self.ids() {
+            let has_failed = |group: &RaftGroup| group.failure().get().is_some();
+            if self.group(id).is_some_and(has_failed) {
+                self.kill(id).await;
+            }
+            if !self.is_running(id) {
+                self.start(id).await;
+            }
+        }
+    }
+
+    /// Handles the end of a node during its start. Without an error, the node was killed.
+    fn not_started(&mut self, id: u64, error: Option<StartError>) {
+        let name = Party::Node(id);
+        let node = self.nodes.get_mut(&id).expect("a node of the cluster");
+        match error {
+            None if node.join.is_some() => {
+                node.was_killed_joining = true;
+                self.trace.event(name, "was killed before it had joined");
+            }
+            Some(StartError::NotInvited { reason }) if node.was_killed_joining => {
+                self.trace.event(name, format_args!("needs another token: {reason}"));
+                self.nodes.remove(&id);
+            }
+            Some(StartError::Removed) => {
+                self.trace.event(name, "was removed");
+                self.invariants.node_removed(id);
+                self.nodes.remove(&id);
+            }
+            Some(error) => self.trace.violation(format!("{name} does not start: {error}")),
+            None => self.trace.violation(format!("{name} does not start in time")),
+        }
+    }
+
+    /// Starts a copy of a running node, which must fail. Does nothing if the data of the node does not
+    /// have its address yet, because the copy would not find the node.
+    pub async fn start_copy(&mut self, id: u64) {
+        let name = Party::Node(id);
+        let members = self.group(id).map(|group| group.consensus().members()).unwrap_or_default();
+        if members.get(&id).is_none_or(|member| member.raft != self.nodes[&id].raft) {
+            return self.trace.event(name, "is not copied");
+        }
+        self.trace.event(name, "starts as a copy");
+        let disk = self.nodes[&id].disk.copy();
+        let (driver, _, _, started) = self.start_on(id, disk, START_TIME).await;
+        match &started {
+            Some(Err(StartError::RunsElsewhere { node, .. })) if *node == id => {}
+            Some(Err(StartError::Removed)) => {}
+            Some(Err(error)) => {
+                self.trace
+                    .violation(format!("the copy of {name} fails with another error: {error}"));
+            }
+            Some(Ok(_)) | None => self.trace.violation(format!("a copy of {name} starts")),
+        }
+        driver.switch_off().await;
+    }
+
+    fn settings(&self, id: u64) -> Settings {
+        let mut settings = memory_node::settings(id, 0);
+        settings.peers = self.nodes.iter().map(|(id, node)| (*id, node.raft.clone())).collect();
+        settings.member.raft.clone_from(&settings.peers[&id]);
+        settings.join.clone_from(&self.nodes[&id].join);
+        settings.log_keep_bytes = 8 << 10;
+        settings.gateway.request_retry_interval = Duration::from_secs(2);
+        settings.gateway.accepts_test_users = true;
+        settings.tuning = tuning();
+        settings
+    }
+
+    /// Starts a node on a disk. Returns no result after `time_max`.
+    async fn start_on(
+        &mut self,
+        id: u64,
+        disk: MemoryDisk,
+        time_max: Duration,
+    ) -> (Driver, Clients, mpsc::Sender<ClientSocketEvent>, Option<Result<RaftGroup, StartError>>)
+    {
+        let elapsed = self.begin.elapsed().as_micros() as u64;
+        let driver = Driver::simulation(self.random.next_u64(), WALL_START_US + elapsed);
+        driver.shift_wall_clock(self.nodes[&id].wall_offset_us);
+        let clients = Clients::default();
+        let (events, received_events) = mpsc::channel(1024);
+        let engine = Engine::new(quorate_engine::Config::default()).expect("an engine");
+        let engine = Arc::new(engine.with_cache(self.code_cache.clone()));
+        let environment = Environment {
+            driver: driver.clone(),
+            disk: Arc::new(disk),
+            transport: Arc::new(SimulatedTransport {
+                network: self.network.clone(),
+                invariants: self.invariants.clone(),
+                node: id,
+                driver: driver.clone(),
+            }),
+            client_socket: Arc::new(SimulatedClientSocket {
+                network: self.network.clone(),
+                trace: self.trace.clone(),
+                clients: clients.clone(),
+            }),
+            client_events: received_events,
+            modules: engine.clone(),
+            engine,
+            genesis: self.genesis.clone(),
+            metrics: Arc::new(Metrics::new()),
+            apply_status: Arc::default(),
+            module_log: ModuleLog::new(driver.clone()),
+        };
+        let starting = memory_node::start(self.settings(id), environment);
+        let started = tokio::time::timeout(time_max, starting).await;
+        (driver, clients, events, started.ok())
+    }
+
+    /// Ends a node like `kill -9`. The disk keeps all writes, synced or not.
+    pub async fn kill(&mut self, id: u64) {
+        self.end(id, "killed", &mut |_| 1).await;
+    }
+
+    /// Ends a node by a power loss. The disk keeps, loses or tears writes that were not synced.
+    pub async fn lose_power(&mut self, id: u64) {
+        let mut random = self.random.clone();
+        self.random.next_u64();
+        let mut choose = |below: usize| (random.next_u64() % below as u64) as usize;
+        self.end(id, "lost power", &mut choose).await;
+    }
+
+    /// Makes a disk fail after a number of changes, in the middle of a transaction.
+    pub fn break_disk(&self, id: u64, changes: u64) {
+        if let Some(node) = self.nodes.get(&id) {
+            self.trace.event(Party::Node(id), format_args!("disk fails after {changes} changes"));
+            self.invariants.expect_failure(id, "node stopped after its disk failed");
+            node.disk.arm(Some(Fault::Change(changes)));
+        }
+    }
+
+    /// Slows the disks of all running nodes down, until the nodes end.
+    pub fn slow_disks(&self, sync_max: Duration) {
+        for node in self.nodes.values() {
+            if let Some(running) = &node.running {
+                running.driver.slow_disk(Duration::ZERO..=sync_max);
+            }
+        }
+    }
+
+    async fn end(&mut self, id: u64, event: &str, choose: &mut dyn FnMut(usize) -> usize) {
+        let Some(running) = self.take_running(id) else {
+            return;
+        };
+        self.trace.event(Party::Node(id), event);
+        let end = running.group.log().bounds().end;
+        self.log_ends.insert(id, end);
+        // The node cannot write to its disk any more.
+        self.nodes[&id].disk.lose_power(choose);
+        self.network.detach(id);
+        running.driver.switch_off().await;
+        drop(running.group);
+        self.invariants.node_ended(id);
+    }
+
+    /// Stops a node like SIGTERM.
+    pub async fn stop(&mut self, id: u64) {
+        let Some(running) = self.take_running(id) else {
+            return;
+        };
+        let name = Party::Node(id);
+        self.trace.event(name, "is stopping");
+        let (stopped, stop) = oneshot::channel();
+        let (group, http) = (running.group, running.http);
+        running.driver.task(async move {
+            group.transfer_leadership(TRANSFER_TIME).await;
+            http.stop().await;
+            // The receiver still waits.
+            let _ = stopped.send(group.stop().await);
+        });
+        match stop.await {
+            Ok(Ok(())) => self.trace.event(name, "stopped"),
+            // `Invariants::watch` handles the removal.
+            Ok(Err(fault)) if fault.message.contains("was removed") => {}
+            Ok(Err(fault)) => self.trace.violation(format_args!("{name} fails to stop: {fault}")),
+            Err(_) => self.trace.violation(format_args!("{name} panics during its stop")),
+        }
+        self.network.detach(id);
+        running.driver.switch_off().await;
+        self.invariants.node_ended(id);
+    }
+
+    pub async fn transfer_leadership(&self, id: u64) {
+        if let Some(group) = self.group(id) {
+            self.trace.event(Party::Node(id), "transfers its leadership");
+            group.transfer_leadership(TRANSFER_TIME).await;
+        }
+    }
+
+    /// Pauses a node like SIGSTOP.
+    pub fn pause(&self, id: u64) {
+        if let Some(running) = self.get_running(id) {
+            self.trace.event(Party::Node(id), "is paused");
+            self.invariants.node_paused(id);
+            running.driver.pause();
+        }
+    }
+
+    /// Resumes all paused nodes.
+    pub fn resume(&self) {
+        for (id, node) in &self.nodes {
+            if let Some(running) = &node.running {
+                self.invariants.node_resumed(*id);
+                running.driver.resume();
+            }
+        }
+    }
+
+    /// Slows the apply thread of a node down, until the node ends. Zero disables this.
+    pub fn slow_apply(&self, id: u64, apply_max: Duration) {
+        if let Some(running) = self.get_running(id) {
+            running.driver.slow_apply(apply_max);
+        }
+    }
+
+    /// Moves all wall clocks by their drift during `elapsed`.
+    pub fn drift(&mut self, elapsed: Duration) {
+        for node in self.nodes.values_mut() {
+            let by_us = elapsed.as_micros() as i64 * node.drift_ppm / 1_000_000;
+            node.wall_offset_us += by_us;
+            if let Some(running) = &node.running {
+                running.driver.shift_wall_clock(by_us);
+            }
+        }
+        self.update_good_clocks();
+    }
+
+    fn update_good_clocks(&self) {
+        let good = self.nodes.iter().filter(|(id, _)| **id != self.bad_clock);
+        let ahead = good.map(|(_, node)| node.wall_offset_us).max();
+        let ahead = ahead.expect("other clocks are good");
+        // Keep the largest value, because entries may have the time of a clock that was set back.
+        self.good_ahead_us.fetch_max(ahead, Ordering::Relaxed);
+    }
+
+    /// Deploys a version of the module at the leader. Does not wait for the result.
+    pub fn deploy(&self, version: u64) {
+        let Some(id) = self.leader() else {
+            return;
+        };
+        if let Some(running) = self.get_running(id) {
+            let library = running.group.modules().clone();
+            let deployments = self.deployments.clone();
+            let trace = self.trace.clone();
+            running.driver.task(async move {
+                deployments.run(&library, id, version, &trace).await;
+            });
+        }
+    }
+
+    /// Checks the results of all deployments on all nodes.
+    pub fn check_deployments(&self, data_version: u64) {
+        for (id, node) in self.running() {
+            self.deployments.check(id, &*node.state().view(), data_version, &self.trace);
+        }
+    }
+
+    /// Moves the wrong wall clock, unless its node was removed.
+    pub fn shift_wall_clock(&mut self, by_us: i64) {
+        let id = self.bad_clock;
+        let Some(node) = self.nodes.get_mut(&id) else {
+            return;
+        };
+        node.wall_offset_us += by_us;
+        self.trace.event(Party::Node(id), format_args!("wall clock moved by {by_us} us"));
+        if let Some(running) = &node.running {
+            running.driver.shift_wall_clock(by_us);
+        }
+    }
+
+    /// Moves the wall clocks of all nodes.
+    pub fn shift_all_wall_clocks(&mut self, by_us: i64) {
+        self.trace.event("fault", format_args!("all wall clocks moved by {by_us} us"));
+        self.jumped_us += by_us;
+        for node in self.nodes.values_mut() {
+            node.wall_offset_us += by_us;
+            if let Some(running) = &node.running {
+                running.driver.shift_wall_clock(by_us);
+            }
+        }
+        self.update_good_clocks();
+    }
+
+    /// Returns the last flushed index of a running node.
+    pub fn durable_applied(&self, id: u64) -> Option<u64> {
+        let durable = self.group(id)?.state().durable_applied()?;
+        Some(durable.index)
+    }
+
+    /// Returns true if the leader has purged the next entry of a stopped node.
+    pub fn needs_snapshot(&self, id: u64) -> bool {
+        let end = *self.log_ends.get(&id).unwrap_or(&u64::MAX);
+        let leader = self.leader().and_then(|leader| self.group(leader));
+        leader.is_some_and(|leader| leader.log().bounds().first > end)
+    }
+
+    pub fn running(&self) -> impl Iterator<Item = (u64, &RaftGroup)> {
+        self.nodes.iter().filter_map(|(id, node)| Some((*id, &node.running.as_ref()?.group)))
+    }
+
+    pub fn is_running(&self, id: u64) -> bool {
+        self.get_running(id).is_some()
+    }
+
+    fn get_running(&self, id: u64) -> Option<&Running> {
+        self.nodes.get(&id)?.running.as_ref()
+    }
+
+    fn take_running(&mut self, id: u64) -> Option<Running> {
+        self.nodes.get_mut(&id)?.running.take()
+    }
+
+    fn group(&self, id: u64) -> Option<&RaftGroup> {
+        self.get_running(id).map(|running| &running.group)
+    }
+
+    /// Returns the node that considers itself the leader in the highest term.
+    pub fn leader(&self) -> Option<u64> {
+        self.running()
+            .filter(|(_, node)| node.consensus().leadership().is_leader)
+            .max_by_key(|(_, node)| node.consensus().leadership().term)
+            .map(|(id, _)| id)
+    }
+}
+
+/// Changes of the members, as an operator makes them.
+impl Cluster {
+    /// Invites a node. Returns its id, or `None` if there are enough nodes or no leader answers.
+    pub async fn invite(&mut self, replaces: Option<u64>) -> Option<u64> {
+        if self.plan()?.next_node > LAST_ID {
+            return None;
+        }
+        if let Some(old) = replaces {
+            self.invariants.expect_removal(old);
+        }
+        let invited = self.ask_leader(async |members| members.invite(replaces).await).await?;
+        let id = invited.node_id;
+        self.trace.event(Party::Node(id), format_args!("is invited, and replaces {replaces:?}"));
+        let token = invited.join.parse().expect("a token");
+        let mut node = Node::new(id, Some(token), &mut self.random);
+        node.wall_offset_us += self.jumped_us;
+        self.nodes.insert(id, node);
+        self.update_good_clocks();
+        Some(id)
+    }
+
+    pub async fn remove(&self, id: u64) {
+        self.invariants.expect_removal(id);
+        let is_leader = self.leader() == Some(id);
+        if self.ask_leader(async |members| members.remove(id).await).await.is_some() {
+            self.trace.event(Party::Node(id), "must leave the cluster");
+            if is_leader {
+                self.trace.count("leader removed");
+            }
+        }
+    }
+
+    /// Asks one leader after the other for a change. Returns `None` if none of them confirms it.
+    async fn ask_leader<T>(
+        &self,
+        change: impl AsyncFn(&Members) -> Result<T, HttpError>,
+    ) -> Option<T> {
+        for _ in 0..CHANGE_ATTEMPTS {
+            if let Some(leader) = self.leader().and_then(|leader| self.group(leader)) {
+                // The compiler refuses deeper futures, so this one is boxed.
+                let answer = Box::pin(change(leader.members()));
+                let answer = tokio::time::timeout(CHANGE_TIME, answer).await;
+                match answer {
+                    Ok(Ok(answer)) => return Some(answer),
+                    Ok(Err(error)) => self.trace.event("operator", error.code()),
+                    Err(_) => self.trace.event("operator", "gets no answer"),
+                }
+            }
+            tokio::time::sleep(CHANGE_TIME / 4).await;
+        }
+        None
+    }
+
+    /// Keeps a node from leading, or ends that.
+    pub fn set_drained(&self, id: u64, is_drained: bool) {
+        let Some(group) = self.group(id) else {
+            return;
+        };
+        if is_drained {
+            self.trace.event(Party::Node(id), "is drained");
+            // A leader that finds no successor must restart.
+            self.invariants.expect_failure(id, "drained node stopped without a successor");
+        }
+        group.members().set_drained(is_drained);
+    }
+
+    /// Returns false for a node that has joined and may not know the members yet. If all nodes move at
+    /// once, it cannot find the others.
+    pub fn knows_members(&self, id: u64) -> bool {
+        match self.group(id) {
+            Some(group) => !group.consensus().members().is_empty(),
+            None => self.nodes[&id].join.is_none(),
+        }
+    }
+
+    /// Gives a node another address, from its next start on.
+    pub fn move_node(&mut self, id: u64) {
+        let network = 1 + self.random.next_u32() % 250;
+        if let Some(node) = self.nodes.get_mut(&id) {
+            node.raft = format!("10.0.{network}.{id}:7100");
+        }
+    }
+
+    /// Returns the newest plan that a running node knows.
+    fn plan(&self) -> Option<MembershipPlan> {
+        let plans = self.running().filter_map(|(_, group)| {
+            query::membership_plan(&*group.state().view()).expect("the state can be read")
+        });
+        plans.max_by_key(|plan| plan.version)
+    }
+
+    /// Returns the number of nodes in the membership plan.
+    pub fn planned(&self) -> usize {
+        self.plan().map_or(0, |plan| plan.members.len())
+    }
+
+    /// Returns the membership that the leader has.
+    pub fn membership(&self) -> Option<Membership> {
+        Some(self.group(self.leader()?)?.consensus().membership())
+    }
+
+    /// Checks that the members are those of the plan, and that each one has a server.
+    ///
+    /// # Errors
+    /// If they differ.
+    pub async fn check_members(&self) -> Result<(), String> {
+        let plan = self.plan().ok_or("no plan")?;
+        // A planned node has no server if the answer with its token was lost, or the token was used
+        // up.
+        for id in plan.members.keys().filter(|id| !self.nodes.contains_key(id)) {
+            self.remove(*id).await;
+        }
+        let servers: BTreeMap<u64, &str> =
+            self.nodes.iter().map(|(id, node)| (*id, &*node.raft)).collect();
+        let Membership { voters, members, .. } = self.membership().ok_or("no leader")?;
+        let addresses: BTreeMap<u64, &str> =
+            members.iter().map(|(id, member)| (*id, &*member.raft)).collect();
+        // One node of an even number may be a spare one without a vote.
+        let spare = members.len() - voters.newest().len();
+        let all_vote = !voters.is_joint() && (spare == 0 || spare == 1 && members.len() % 2 == 0);
+        let is_replacing = plan.members.values().any(|planned| planned.replaces != 0);
+        if all_vote
+            && !is_replacing
+            && plan.members.keys().eq(servers.keys())
+            && addresses == servers
+        {
+            return Ok(());
+        }
+        let planned = plan.members.keys();
+        Err(format!("{voters:?}, members {addresses:?}, plan {planned:?}, servers {servers:?}"))
+    }
+}
+
+/// Returns small limits, so that a short run reaches them.
+fn tuning() -> Tuning {
+    Tuning {
+        log_entries_kept_min: 16,
+        apply_lag_max: APPLY_LAG_MAX,
+        consistency_check_interval: Duration::from_secs(3),
+        consistency_check_bytes: 16 << 10,
+        log: log::Config {
+            tail_bytes: 8 << 10,
+            unsynced_bytes_max: 64 << 10,
+            ..log::Config::default()
+        },
+        state: state::Options {
+            flush_bytes: 12 << 10,
+            flush_interval: Duration::from_millis(500),
+            unflushed_bytes_max: 24 << 10,
+            snapshot_view_age_max: Duration::from_secs(5),
+            spool_age_max: Duration::from_secs(20),
+            resume_window: Duration::from_secs(4),
+            chunk_bytes: 16 << 10,
+            ..state::Options::default()
+        },
+    }
+}

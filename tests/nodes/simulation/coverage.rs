@@ -1,0 +1,105 @@
+//! Counts the events of a set of runs. The long test fails if an event is too rare to test
+//! anything.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Start of the output line with the counts of a run.
+pub const LINE: &str = "covered: ";
+
+/// Number of events, summed over all runs.
+#[derive(Debug, Default)]
+pub struct Coverage(BTreeMap<String, u64>);
+
+/// Events with their smallest number in [`crate::simulation::MANY_SEEDS`] runs.
+const REQUIRED: [(&str, u64); 52] = [
+    ("answered: add", 1_000),
+    ("answered: broadcast", 500),
+    ("answered: fail", 100),
+    ("answered: fill", 100),
+    ("answered: put", 500),
+    ("answered: subscribe", 500),
+    ("answered: swap", 200),
+    ("answered: timer", 200),
+    ("answered: trap", 100),
+    ("burst of commands", 100),
+    ("command sent again", 200),
+    ("crash in the transfer of a snapshot", 5),
+    ("follower needs a snapshot", 40),
+    ("follower refuses entries: apply is behind", 10),
+    ("dead node replaced", 10),
+    ("deploy: module-not-ready", 5),
+    ("deploy: module-migration-failed", 5),
+    ("deploy: module-state-version", 5),
+    ("deploy: not-leader", 5),
+    ("http: answered command repeated", 500),
+    ("http: applied no", 200),
+    ("http: applied unknown", 50),
+    ("http: command of a user applied", 500),
+    ("http: command repeated", 200),
+    ("http: event received", 1_000),
+    ("http: given up after attempts without effect", 20),
+    ("http: session ended", 5),
+    ("http: stream continued", 200),
+    ("memtables at their limit", 1),
+    ("leader elected", 500),
+    ("leader removed", 5),
+    ("live: event", 10_000),
+    ("live: index confirmed", 500),
+    ("live: stream ended", 50),
+    ("log purged", 1_000),
+    ("module activated", 150),
+    ("node stopped after its disk failed", 2),
+    ("outcome unknown", 5),
+    ("power lost right after a flush", 5),
+    ("power lost right after a vote", 10),
+    ("removed node stopped", 20),
+    ("request delivered", 1_000),
+    ("request delivered again", 50),
+    ("request to a client sent again", 100),
+    ("session continued", 500),
+    ("session continued by another process", 50),
+    ("session expired", 5),
+    ("snapshot installed", 40),
+    ("snapshot installed by a learner", 20),
+    ("version 1 activated", 20),
+    ("voters changed", 50),
+    ("voters changed by two leaders", 3),
+];
+/// Smallest number of each fault in [`crate::simulation::MANY_SEEDS`] runs.
+const EACH_FAULT_MIN: u64 = 3;
+
+impl Coverage {
+    /// Adds the counts in the output of a run.
+    pub fn add(&mut self, output: &str) {
+        let lines = output.lines().filter_map(|line| line.split_once(LINE));
+        for (_, counts) in lines {
+            let counts: BTreeMap<String, u64> = serde_json::from_str(counts).expect("counts");
+            for (event, count) in counts {
+                *self.0.entry(event).or_insert(0) += count;
+            }
+        }
+    }
+
+    /// Panics if an event is too rare.
+    pub fn check(&self) {
+        let faults = crate::simulation::faults::names();
+        let faults = faults.iter().map(|name| (name.as_str(), EACH_FAULT_MIN));
+        let required = REQUIRED.into_iter().chain(faults);
+        let count = |event: &str| self.0.get(event).copied().unwrap_or(0);
+        let missing: Vec<_> = required
+            .filter(|(event, min)| count(event) < *min)
+            .map(|(event, min)| format!("{event}: {} of {min}", count(event)))
+            .collect();
+        assert!(missing.is_empty(), "too rare: {missing:#?}");
+    }
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (event, count) in &self.0 {
+            writeln!(f, "{count:>8} {event}")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,154 @@
+//! Deployments of new module versions during the simulation.
+//!
+//! All versions answer alike, except to the query for the state version of the data.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorate_admin_api::{ActivationOutcome, Mode};
+use quorate_core::module::ModuleHash;
+use quorate_core::query;
+use quorate_core::state::StateView;
+use quorate_core::stored_modules;
+use quorate_engine::{CodeCache, CodeKey};
+use quorate_node::modules::{ActivatedModule, ActivationRequest, Error, ModuleManager, Quorum};
+use quorate_tests::tally::{with_manifest, with_version};
+use serde_json::{Value, json};
+
+use crate::simulation::trace::{Party, Trace};
+
+/// The module of every simulation.
+pub const PROBE: &[u8] = include_bytes!("../../../modules/prebuilt/probe.wasm");
+/// Number of versions to deploy. The small number causes repeated deployments. Version 0 has the
+/// state version of the genesis module, each other version has its own. The migration to the last
+/// version fails.
+pub const VERSIONS: u64 = 4;
+/// Argument that makes a migration fail.
+const FAILS: &[u8] = b"fails";
+/// Time limit for the nodes to compile a module.
+const WAIT: Duration = Duration::from_secs(3);
+
+/// Acknowledged activations by index. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct Deployments(Arc<Mutex<BTreeMap<u64, ModuleHash>>>);
+
+impl Deployments {
+    /// Deploys a version through node `id`.
+    pub async fn run(&self, library: &ModuleManager, id: u64, version: u64, trace: &Trace) {
+        let name = Party::Node(id);
+        trace.event(name, format_args!("deploys version {version}"));
+        match deploy(library, version).await {
+            Ok(module) => {
+                let (index, outcome) = (module.index, module.outcome);
+                trace.event(name, format_args!("{outcome:?}: version {version} at {index}"));
+                if outcome == ActivationOutcome::Activated {
+                    trace.count("module activated");
+                    trace.count(format!("version {version} activated"));
+                    self.0.lock().unwrap().insert(index, module.hash);
+                }
+            }
+            Err(error) => {
+                trace.event(name, format_args!("fails to deploy: {}", error.code()));
+                trace.count(format!("deploy: {}", error.code()));
+            }
+        }
+    }
+
+    /// Checks that a node knows all acknowledged activations, and that its active module has the
+    /// state version of the data.
+    pub fn check(&self, id: u64, view: &dyn StateView, data_version: u64, trace: &Trace) {
+        let active = query::active_module(view).expect("the state can be read");
+        let state_version = active.map_or(0, |active| active.manifest.state_version);
+        // Data without a migration has version 1.
+        if u64::from(state_version) != data_version.max(1) {
+            let name = Party::Node(id);
+            trace.violation(format_args!(
+                "modules: {name} has state version {state_version} and data version {data_version}"
+            ));
+        }
+        let known = stored_modules::activations(view).expect("the state can be read");
+        for (index, hash) in &*self.0.lock().unwrap() {
+            let found = known.iter().find(|(known, _)| known == index);
+            if found.map(|(_, activation)| activation.hash) != Some(*hash) {
+                let name = Party::Node(id);
+                trace.violation(format_args!(
+                    "modules: {name} does not know the activation of {hash} at {index}"
+                ));
+            }
+        }
+    }
+}
+
+async fn deploy(library: &ModuleManager, version: u64) -> Result<ActivatedModule, Error> {
+    let hash = library.upload(module(version)).await?.hash;
+    let quorum = match version % 2 {
+        0 => Quorum::All,
+        _ => Quorum::Majority,
+    };
+    let request = ActivationRequest {
+        hash,
+        mode: Mode::Upgrade,
+        expected: None,
+        quorum,
+        wait: WAIT,
+        argument: match version + 1 {
+            VERSIONS => FAILS.to_vec(),
+            _ => Vec::new(),
+        },
+    };
+    library.activate(&request).await
+}
+
+/// Returns a version of the module. It can migrate the data of all earlier versions, and back to
+/// version 1.
+fn module(version: u64) -> Vec<u8> {
+    let earlier: Vec<u64> = (1..=version).collect();
+    let down: &[u64] = if version == 0 { &[] } else { &[1] };
+    let code = with_version(PROBE, &format!("9.0.{version}"));
+    with_manifest(&code, |manifest| {
+        let mut manifest: Value = serde_json::from_str(manifest).expect("a manifest is JSON");
+        manifest["state-version"] = json!(version + 1);
+        manifest["migrates-from"] = json!(earlier);
+        manifest["migrates-down-to"] = json!(down);
+        manifest.to_string()
+    })
+}
+
+/// Compiled code in memory and in files, so that all nodes and all runs compile a module only once.
+#[derive(Debug, Clone, Default)]
+pub struct SharedCodeCache(Arc<Mutex<BTreeMap<CodeKey, Vec<u8>>>>);
+
+impl SharedCodeCache {
+    fn path(key: CodeKey) -> PathBuf {
+        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("simulated-code");
+        folder.join(key.to_string())
+    }
+}
+
+impl CodeCache for SharedCodeCache {
+    fn get(&self, key: CodeKey) -> io::Result<Option<Vec<u8>>> {
+        let mut codes = self.0.lock().unwrap();
+        if let Some(code) = codes.get(&key) {
+            return Ok(Some(code.clone()));
+        }
+        let Ok(code) = fs::read(Self::path(key)) else {
+            return Ok(None);
+        };
+        codes.insert(key, code.clone());
+        Ok(Some(code))
+    }
+
+    fn put(&self, key: CodeKey, bytes: &[u8]) -> io::Result<()> {
+        self.0.lock().unwrap().insert(key, bytes.to_vec());
+        // Other runs may write the same file now, so rename a complete file.
+        let path = Self::path(key);
+        let partial = path.with_extension(std::process::id().to_string());
+        fs::create_dir_all(path.parent().expect("the path has a folder"))?;
+        fs::write(&partial, bytes)?;
+        fs::rename(partial, path)
+    }
+}

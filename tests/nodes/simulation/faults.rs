@@ -1,0 +1,499 @@
+//! Random faults of nodes, disks, clocks and the network.
+
+mod members;
+mod partitions;
+
+use std::time::Duration;
+
+use rand_chacha::ChaCha12Rng;
+use rand_core::Rng;
+use tokio::time::Instant;
+
+use crate::simulation::cluster::Cluster;
+use crate::simulation::deployments::VERSIONS;
+use crate::simulation::history::History;
+use crate::simulation::network::{LinkFaults, Network};
+use crate::simulation::trace::{Party, Trace};
+use crate::simulation::workload::CLIENTS;
+use members::Change;
+use partitions::Shape;
+
+/// Injects faults into a cluster, one after the other.
+pub struct Faults {
+    random: ChaCha12Rng,
+    network: Network,
+    trace: Trace,
+    history: History,
+}
+
+/// Faults of every run. The others are random.
+const ALWAYS: [Fault; 2] = [Fault::Partition(Shape::LeaderInMinority), Fault::LosePowerEverywhere];
+/// Number of faults in a run.
+const ROUNDS: usize = 6;
+/// Longest time of a sync on a slow disk.
+const SLOW_SYNC_MAX: Duration = Duration::from_millis(400);
+/// Longest time to apply a batch on a slow node.
+const SLOW_APPLY_MAX: Duration = Duration::from_millis(600);
+/// Upper limit of the random election timeout.
+const ELECTION_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Partition(Shape),
+    Members(Change),
+    Loss,
+    Delay,
+    SlowLink,
+    Duplicates,
+    Hang,
+    BreakConnections,
+    Kill,
+    LosePower,
+    LosePowerInTransaction,
+    LosePowerEverywhere,
+    LosePowerAtVote,
+    LosePowerAfterFlush,
+    SlowDisks,
+    SlowApply,
+    Pause,
+    PauseMajority,
+    TransferLeadership,
+    StopNode,
+    RollingRestart,
+    FallBehind,
+    CrashReceiver,
+    CrashSender,
+    ShiftClock,
+    ShiftAllClocks,
+    CopyNode,
+    SilenceClient,
+    CutClients,
+}
+
+/// Random faults. A repeated fault is more likely.
+const RANDOM: [Fault; 59] = [
+    Fault::Partition(Shape::LeaderInMinority),
+    Fault::Partition(Shape::LeaderInMajority),
+    Fault::Partition(Shape::EachAlone),
+    Fault::Partition(Shape::Bridge),
+    Fault::Partition(Shape::Ring),
+    Fault::Partition(Shape::OneWayIn),
+    Fault::Partition(Shape::OneWayOut),
+    Fault::Partition(Shape::OneLinkOneWay),
+    Fault::Partition(Shape::OneByOne),
+    Fault::Members(Change::Join),
+    Fault::Members(Change::KillJoining),
+    Fault::Members(Change::KillJoining),
+    Fault::Members(Change::ReplaceDead),
+    Fault::Members(Change::ReplaceDead),
+    Fault::Members(Change::KillLeader),
+    Fault::Members(Change::KillLeader),
+    Fault::Members(Change::Remove),
+    Fault::Members(Change::Remove),
+    Fault::Members(Change::Drain),
+    Fault::Members(Change::MoveOne),
+    Fault::Members(Change::MoveAll),
+    Fault::Loss,
+    Fault::Delay,
+    Fault::SlowLink,
+    Fault::Duplicates,
+    Fault::Hang,
+    Fault::BreakConnections,
+    Fault::Kill,
+    Fault::Kill,
+    Fault::LosePower,
+    Fault::LosePower,
+    Fault::LosePowerInTransaction,
+    Fault::LosePowerInTransaction,
+    Fault::LosePowerEverywhere,
+    Fault::LosePowerAtVote,
+    Fault::LosePowerAtVote,
+    Fault::LosePowerAfterFlush,
+    Fault::LosePowerAfterFlush,
+    Fault::SlowDisks,
+    Fault::SlowApply,
+    Fault::Pause,
+    Fault::Pause,
+    Fault::PauseMajority,
+    Fault::TransferLeadership,
+    Fault::StopNode,
+    Fault::RollingRestart,
+    Fault::FallBehind,
+    Fault::CrashReceiver,
+    Fault::CrashReceiver,
+    Fault::CrashSender,
+    Fault::CrashSender,
+    Fault::ShiftClock,
+    Fault::ShiftClock,
+    Fault::ShiftAllClocks,
+    Fault::ShiftAllClocks,
+    Fault::ShiftAllClocks,
+    Fault::CopyNode,
+    Fault::SilenceClient,
+    Fault::CutClients,
+];
+
+/// Returns the names of all random faults in [`crate::simulation::coverage`].
+pub fn names() -> Vec<String> {
+    let mut names: Vec<String> = RANDOM.iter().map(|fault| name(*fault)).collect();
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+fn name(fault: Fault) -> String {
+    format!("fault: {fault:?}")
+}
+
+impl Faults {
+    pub fn new(random: ChaCha12Rng, network: Network, trace: Trace, history: History) -> Self {
+        Self { random, network, trace, history }
+    }
+
+    /// Injects all faults of a run. Some faults last until after the next one.
+    pub async fn run(&mut self, cluster: &mut Cluster) {
+        let mut faults = ALWAYS.to_vec();
+        while faults.len() < ROUNDS {
+            faults.push(RANDOM[self.below(RANDOM.len() as u64) as usize]);
+        }
+        // Move the fixed faults to random places.
+        for place in 0..ALWAYS.len() {
+            let other = self.below(ROUNDS as u64) as usize;
+            faults.swap(place, other);
+        }
+        let mut drifted = Instant::now();
+        for fault in faults {
+            self.wait(500, 3_000).await;
+            if self.below(2) == 0 {
+                // The next fault occurs during or right after the deployment.
+                cluster.deploy(self.below(VERSIONS));
+                self.wait(0, 300).await;
+            }
+            self.trace.event("fault", format_args!("{fault:?}"));
+            self.inject(fault, cluster).await;
+            self.trace.count(name(fault));
+            if self.below(4) > 0 {
+                self.heal(cluster).await;
+            } else {
+                self.trace.count("two faults at once");
+            }
+            cluster.drift(drifted.elapsed());
+            drifted = Instant::now();
+        }
+        self.heal(cluster).await;
+    }
+
+    async fn heal(&mut self, cluster: &mut Cluster) {
+        self.network.heal();
+        cluster.resume();
+        self.trace.event("fault", "healed");
+        for id in cluster.ids() {
+            cluster.slow_apply(id, Duration::ZERO);
+            cluster.set_drained(id, false);
+        }
+        cluster.start_all().await;
+    }
+
+    async fn inject(&mut self, fault: Fault, cluster: &mut Cluster) {
+        match fault {
+            Fault::Partition(shape) => self.partition(shape, cluster).await,
+            Fault::Members(change) => self.change_members(change, cluster).await,
+            Fault::Loss | Fault::Delay | Fault::SlowLink | Fault::Duplicates => {
+                self.disturb_links(fault, cluster).await;
+            }
+            Fault::Hang => {
+                let node = self.leader_or_any(cluster);
+                self.network.hang(node);
+                self.wait(1_000, 9_000).await;
+            }
+            Fault::BreakConnections => {
+                for _ in 0..5 {
+                    let node = Party::Node(self.node(cluster));
+                    self.network.break_connections(|a, b| a == node || b == node);
+                    self.wait(50, 500).await;
+                }
+            }
+            Fault::SlowDisks => {
+                cluster.slow_disks(SLOW_SYNC_MAX);
+                self.wait(1_000, 5_000).await;
+            }
+            Fault::SlowApply => self.slow_apply(cluster).await,
+            Fault::Pause | Fault::PauseMajority => self.pause(fault, cluster).await,
+            Fault::FallBehind => {
+                self.fall_behind(cluster).await;
+            }
+            Fault::CrashReceiver | Fault::CrashSender => {
+                self.crash_in_transfer(fault, cluster).await;
+            }
+            Fault::ShiftClock => self.shift_clock(cluster),
+            Fault::ShiftAllClocks => self.shift_all_clocks(cluster).await,
+            Fault::CopyNode => {
+                // A copy detects the original node only if that node can answer.
+                self.heal(cluster).await;
+                let node = self.leader_or_any(cluster);
+                cluster.start_copy(node).await;
+            }
+            Fault::SilenceClient | Fault::CutClients => self.cut_clients(fault, cluster).await,
+            Fault::TransferLeadership | Fault::StopNode | Fault::RollingRestart => {
+                self.stop_nodes(fault, cluster).await;
+            }
+            Fault::Kill
+            | Fault::LosePower
+            | Fault::LosePowerInTransaction
+            | Fault::LosePowerAtVote
+            | Fault::LosePowerAfterFlush
+            | Fault::LosePowerEverywhere => self.crash(fault, cluster).await,
+        }
+    }
+
+    async fn crash(&mut self, fault: Fault, cluster: &mut Cluster) {
+        match fault {
+            Fault::LosePower => {
+                let node = self.leader_or_any(cluster);
+                cluster.lose_power(node).await;
+            }
+            Fault::LosePowerInTransaction => {
+                let node = self.node(cluster);
+                if !cluster.is_running(node) {
+                    cluster.start(node).await;
+                }
+                cluster.break_disk(node, self.below(20));
+                self.wait(10, 300).await;
+                cluster.lose_power(node).await;
+            }
+            Fault::LosePowerAtVote => self.lose_power_at_vote(cluster).await,
+            Fault::LosePowerAfterFlush => self.lose_power_after_flush(cluster).await,
+            Fault::LosePowerEverywhere => {
+                // The disks are slow, and the power fails right after an acknowledgement. A command
+                // that was acknowledged before it was durable would be lost.
+                cluster.slow_disks(SLOW_SYNC_MAX);
+                self.wait(500, 1_500).await;
+                self.wait_for_acknowledgement().await;
+                for node in cluster.ids() {
+                    cluster.lose_power(node).await;
+                }
+            }
+            _ => {
+                let node = self.leader_or_any(cluster);
+                cluster.kill(node).await;
+            }
+        }
+        self.wait(10, 4_000).await;
+    }
+
+    /// Cuts the power of a node with a slow disk when the node grants a vote. The node would forget
+    /// a vote that it granted before the vote was durable.
+    async fn lose_power_at_vote(&mut self, cluster: &mut Cluster) {
+        // Another fault may have left no majority for an election.
+        self.heal(cluster).await;
+        cluster.slow_disks(SLOW_SYNC_MAX);
+        let mut granted = self.network.votes_granted();
+        granted.mark_unchanged();
+        let leader = self.leader_or_any(cluster);
+        cluster.kill(leader).await;
+        let grants = tokio::time::timeout(ELECTION_MAX * 4, granted.changed());
+        if !matches!(grants.await, Ok(Ok(()))) {
+            return self.trace.event("fault", "no node grants a vote");
+        }
+        let voter = *granted.borrow();
+        self.trace.count("power lost right after a vote");
+        cluster.lose_power(voter).await;
+        cluster.start(voter).await;
+    }
+
+    /// Cuts the power of a node with a slow disk right after a flush of the state. The log must be
+    /// durable up to the flushed entry.
+    async fn lose_power_after_flush(&mut self, cluster: &mut Cluster) {
+        cluster.slow_disks(SLOW_SYNC_MAX);
+        self.wait(500, 1_000).await;
+        let node = self.node(cluster);
+        let before = cluster.durable_applied(node);
+        for _ in 0..3_000 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            if cluster.durable_applied(node) > before {
+                self.trace.count("power lost right after a flush");
+                break;
+            }
+        }
+        cluster.lose_power(node).await;
+    }
+
+    async fn disturb_links(&mut self, fault: Fault, cluster: &Cluster) {
+        let mut faults = LinkFaults::default();
+        match fault {
+            Fault::Loss => faults.loss_percent = 50,
+            Fault::Delay => faults.delay_ms = (25, 125),
+            Fault::Duplicates => faults.duplicate_percent = 50,
+            _ => {
+                let (from, to) = (self.node(cluster), self.node(cluster));
+                faults.slow = Some((from, to, 1_000));
+            }
+        }
+        self.trace.event("fault", format_args!("{faults:?}"));
+        self.network.set_link_faults(faults);
+        self.wait(2_000, 8_000).await;
+    }
+
+    /// Slows the apply thread of a node down, so that it falls behind the others.
+    async fn slow_apply(&mut self, cluster: &Cluster) {
+        let node = self.node(cluster);
+        self.trace.event("fault", format_args!("node-{node} applies slowly"));
+        cluster.slow_apply(node, SLOW_APPLY_MAX);
+        self.wait(4_000, 9_000).await;
+    }
+
+    /// Pauses one node, or all nodes except one, for 1 to 10 seconds.
+    async fn pause(&mut self, fault: Fault, cluster: &Cluster) {
+        let mut nodes = cluster.ids();
+        if fault == Fault::Pause {
+            nodes = vec![self.leader_or_any(cluster)];
+        } else {
+            let running = self.below(nodes.len() as u64) as usize;
+            nodes.remove(running);
+        }
+        nodes.into_iter().for_each(|node| cluster.pause(node));
+        let times = 1 + self.below(10) as u32;
+        tokio::time::sleep(ELECTION_MAX / 2 * times).await;
+        cluster.resume();
+        self.wait(500, 2_000).await;
+    }
+
+    /// Kills a follower, and starts it after the leader has purged the next entry for it.
+    async fn fall_behind(&mut self, cluster: &mut Cluster) {
+        let leader = cluster.leader();
+        let others: Vec<u64> = cluster.ids().into_iter().filter(|id| Some(*id) != leader).collect();
+        let node = others[self.below(others.len() as u64) as usize];
+        cluster.kill(node).await;
+        for _ in 0..200 {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            if cluster.needs_snapshot(node) {
+                self.trace.count("follower needs a snapshot");
+                break;
+            }
+        }
+        cluster.start(node).await;
+    }
+
+    /// Ends the receiver or the sender of a snapshot during the transfer.
+    async fn crash_in_transfer(&mut self, fault: Fault, cluster: &mut Cluster) {
+        let mut calls = self.network.snapshot_calls();
+        let before = calls.borrow_and_update().0;
+        self.fall_behind(cluster).await;
+        let reached = before + 1 + self.below(14);
+        let in_transfer = calls.wait_for(|(count, ..)| *count >= reached);
+        let found = tokio::time::timeout(Duration::from_secs(6), in_transfer).await;
+        let Ok(Ok((_, from, to))) = found.map(|found| found.map(|found| *found)) else {
+            return self.trace.event("fault", "no transfer of a snapshot");
+        };
+        // This is during the call, or right before the next one.
+        self.wait(0, 12).await;
+        let node = if fault == Fault::CrashSender { from } else { to };
+        if self.below(2) == 0 {
+            cluster.kill(node).await;
+        } else {
+            cluster.lose_power(node).await;
+        }
+        self.trace.count("crash in the transfer of a snapshot");
+        self.wait(10, 3_000).await;
+        if self.below(2) == 0 {
+            cluster.start(node).await;
+            self.wait(10, 2_000).await;
+        }
+    }
+
+    /// Transfers the leadership or stops nodes, as an operator does.
+    async fn stop_nodes(&mut self, fault: Fault, cluster: &mut Cluster) {
+        match fault {
+            Fault::TransferLeadership => {
+                for _ in 0..3 {
+                    if let Some(leader) = cluster.leader() {
+                        cluster.transfer_leadership(leader).await;
+                    }
+                    self.wait(100, 1_000).await;
+                }
+            }
+            Fault::StopNode => {
+                let node = self.leader_or_any(cluster);
+                cluster.stop(node).await;
+                self.wait(100, 4_000).await;
+            }
+            _ => {
+                for node in cluster.ids() {
+                    cluster.stop(node).await;
+                    cluster.start(node).await;
+                    self.wait(500, 2_000).await;
+                }
+            }
+        }
+    }
+
+    fn shift_clock(&mut self, cluster: &mut Cluster) {
+        let seconds = [1, 60, 3_600][self.below(3) as usize];
+        let by_us = seconds * 1_000_000 * if self.below(2) == 0 { 1 } else { -1 };
+        cluster.shift_wall_clock(by_us);
+    }
+
+    /// Moves all clocks by more than the lifetime of an idempotency key. Replicated time follows at the next
+    /// election, after ten seconds, or after a minute if the jump is longer than a day.
+    async fn shift_all_clocks(&mut self, cluster: &mut Cluster) {
+        // The token of an invited node would expire.
+        self.heal(cluster).await;
+        for _ in 0..=self.below(2) {
+            let minutes = [-180, 15, 180, 180, 3 * 24 * 60][self.below(5) as usize];
+            cluster.shift_all_wall_clocks(minutes * 60_000_000);
+            self.wait(100, 1_000).await;
+            if let Some(leader) = cluster.leader().filter(|_| self.below(3) > 0) {
+                cluster.kill(leader).await;
+                self.wait(1_000, 3_000).await;
+                cluster.start(leader).await;
+            }
+        }
+    }
+
+    async fn cut_clients(&mut self, fault: Fault, cluster: &Cluster) {
+        if fault == Fault::CutClients {
+            for client in 1..=CLIENTS {
+                let client = Party::Client(client);
+                self.network.break_connections(|a, b| a == client || b == client);
+                self.wait(10, 300).await;
+            }
+            return;
+        }
+        let client = Party::Client(1 + self.below(CLIENTS));
+        for node in cluster.ids() {
+            self.network.cut(client, Party::Node(node));
+        }
+        self.trace.event(client, "loses its connection");
+        self.wait(2_000, 14_000).await;
+    }
+
+    async fn wait_for_acknowledgement(&self) {
+        let before = self.history.answered();
+        for _ in 0..2_000 {
+            if self.history.answered() > before {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    fn node(&mut self, cluster: &Cluster) -> u64 {
+        let ids = cluster.ids();
+        ids[self.below(ids.len() as u64) as usize]
+    }
+
+    /// Returns the leader or a random node, with the same probability.
+    fn leader_or_any(&mut self, cluster: &Cluster) -> u64 {
+        let any = self.node(cluster);
+        if self.below(2) == 0 { any } else { cluster.leader().unwrap_or(any) }
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.random.next_u64() % bound
+    }
+
+    async fn wait(&mut self, from_ms: u64, to_ms: u64) {
+        let ms = from_ms + self.below(to_ms - from_ms);
+        tokio::time::sleep(Duration::from_millis(ms)).await;
+    }
+}

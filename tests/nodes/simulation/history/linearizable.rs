@@ -1,0 +1,201 @@
+//! Linearizability check of each register and of the total. It does not use any log index.
+//!
+//! The check searches an order of the operations that explains all answers. Operations that did not
+//! overlap keep their order. This is the algorithm of Wing and Gong with the cache of Lowe. A
+//! command with an unknown outcome may take effect at any time after its start, or never.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Events, Outcome};
+use crate::simulation::model::{Action, Query};
+
+/// Largest number of search steps for one object. The check fails if it needs more.
+const STEPS_MAX: usize = 2_000_000;
+
+/// Effect of an operation on its object, a number that starts at 0.
+#[derive(Debug, Clone, Copy)]
+enum Effect {
+    Add(u64),
+    Put(u64),
+    Swap(u64, u64),
+    Read,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Operation {
+    effect: Effect,
+    invoked: u64,
+    returned: u64,
+    /// `None` if the outcome is unknown. The operation then may have had no effect.
+    answer: Option<u64>,
+}
+
+impl Effect {
+    /// Returns the new value of the object and the answer.
+    fn apply(self, value: u64) -> (u64, u64) {
+        match self {
+            Self::Add(amount) => (value + amount, value + amount),
+            Self::Put(next) => (next, value),
+            Self::Swap(expected, next) if value == expected => (next, value),
+            Self::Swap(..) | Self::Read => (value, value),
+        }
+    }
+}
+
+pub(super) fn check(events: &Events) -> Result<(), String> {
+    for (object, mut operations) in objects(events) {
+        operations.sort_unstable_by_key(|operation| operation.invoked);
+        match search(&operations) {
+            Some(true) => {}
+            Some(false) => {
+                return Err(format!(
+                    "linearizability: no order of its {} operations explains {object:?}",
+                    operations.len()
+                ));
+            }
+            None => {
+                return Err(format!(
+                    "linearizability: the search for {object:?} with {} operations takes too long",
+                    operations.len()
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the operations on each register. `None` stands for the total.
+fn objects(events: &Events) -> BTreeMap<Option<u32>, Vec<Operation>> {
+    let mut objects: BTreeMap<Option<u32>, Vec<Operation>> = BTreeMap::new();
+    for command in events.commands.values() {
+        let (object, effect) = match command.action {
+            Action::Add(amount) => (None, Effect::Add(amount)),
+            Action::Put(register, value) => (Some(register), Effect::Put(value)),
+            Action::Swap(register, expected, value) => {
+                (Some(register), Effect::Swap(expected, value))
+            }
+            _ => continue,
+        };
+        let answer = match command.outcome {
+            Outcome::Applied { response, .. } => Some(response),
+            Outcome::Unknown => None,
+            Outcome::Rejected { .. } | Outcome::NotApplied => continue,
+        };
+        objects.entry(object).or_default().push(Operation {
+            effect,
+            invoked: command.invoked,
+            returned: command.returned,
+            answer,
+        });
+    }
+    for read in &events.reads {
+        let object = match read.query {
+            Query::Total => None,
+            Query::Register(register) => Some(register),
+        };
+        objects.entry(object).or_default().push(Operation {
+            effect: Effect::Read,
+            invoked: read.invoked,
+            returned: read.returned,
+            answer: Some(read.value),
+        });
+    }
+    objects
+}
+
+/// A step of the search. The order so far contains all operations before `first`, and the later
+/// ones in `taken`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Prefix {
+    first: usize,
+    taken: BTreeSet<usize>,
+    value: u64,
+}
+
+/// Returns true if an order explains all answers, and `None` if the search takes too long. The
+/// operations are sorted by their start.
+fn search(operations: &[Operation]) -> Option<bool> {
+    let begin = Prefix { first: 0, taken: BTreeSet::new(), value: 0 };
+    let mut tried = BTreeSet::from([begin.clone()]);
+    let mut prefixes = vec![begin];
+    let mut steps = 0;
+    while let Some(prefix) = prefixes.pop() {
+        let left = || (prefix.first..operations.len()).filter(|at| !prefix.taken.contains(at));
+        if left().all(|at| operations[at].answer.is_none()) {
+            return Some(true);
+        }
+        // The next operation must have started before any other one ended.
+        let returned = left().map(|at| operations[at].returned).min();
+        let returned = returned.expect("operations are left");
+        for at in left().take_while(|at| operations[*at].invoked < returned) {
+            steps += 1;
+            if steps > STEPS_MAX {
+                return None;
+            }
+            let operation = &operations[at];
+            let (value, answer) = operation.effect.apply(prefix.value);
+            if operation.answer.is_some_and(|received| received != answer) {
+                continue;
+            }
+            let next = prefix.clone().take(at, value);
+            if tried.insert(next.clone()) {
+                prefixes.push(next);
+            }
+        }
+    }
+    Some(false)
+}
+
+impl Prefix {
+    fn take(mut self, at: usize, value: u64) -> Self {
+        self.value = value;
+        self.taken.insert(at);
+        while self.taken.remove(&self.first) {
+            self.first += 1;
+        }
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn operation(effect: Effect, invoked: u64, returned: u64, answer: Option<u64>) -> Operation {
+        Operation { effect, invoked, returned, answer }
+    }
+
+    #[test]
+    fn overlapping_operations_may_be_in_either_order() {
+        let put = operation(Effect::Put(7), 1, 4, Some(0));
+        let early = operation(Effect::Read, 2, 3, Some(7));
+        assert_eq!(search(&[put, early]), Some(true));
+        let late = operation(Effect::Read, 2, 3, Some(0));
+        assert_eq!(search(&[put, late]), Some(true));
+    }
+
+    #[test]
+    fn stale_read_is_not_linearizable() {
+        let put = operation(Effect::Put(7), 1, 2, Some(0));
+        let read = operation(Effect::Read, 3, 4, Some(0));
+        assert_eq!(search(&[put, read]), Some(false));
+    }
+
+    #[test]
+    fn unknown_command_takes_effect_late_or_never() {
+        let unknown = operation(Effect::Add(5), 1, u64::MAX, None);
+        let before = operation(Effect::Read, 2, 3, Some(0));
+        let after = operation(Effect::Read, 4, 5, Some(5));
+        assert_eq!(search(&[unknown, before, after]), Some(true));
+        let again = operation(Effect::Read, 6, 7, Some(0));
+        assert_eq!(search(&[unknown, before, after, again]), Some(false));
+        assert_eq!(search(&[unknown, before]), Some(true));
+    }
+
+    #[test]
+    fn command_that_took_effect_twice_is_not_linearizable() {
+        let add = operation(Effect::Add(5), 1, 2, Some(5));
+        let read = operation(Effect::Read, 3, 4, Some(10));
+        assert_eq!(search(&[add, read]), Some(false));
+    }
+}

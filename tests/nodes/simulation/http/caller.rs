@@ -1,0 +1,250 @@
+//! A client that sends commands and queries over HTTP. It believes what each error says about `applied`, and
+//! the checks of the history then show if that was true.
+
+use std::time::Duration;
+
+use rand_chacha::ChaCha12Rng;
+use rand_core::Rng;
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::ANSWER_TIME;
+use super::connection::{Failure, Request, Response};
+use crate::simulation::history::Outcome;
+use crate::simulation::model::{Action, Query};
+use crate::simulation::randomness::generator;
+use crate::simulation::trace::Party;
+use crate::simulation::workload::{REGISTERS, WorkerContext};
+
+const KEY: &str = "idempotency-key";
+/// The shorter lifetime of an idempotency key.
+const KEY_LIFETIME: Duration = Duration::from_secs(300);
+const PAUSE_MS_MAX: u64 = 700;
+
+pub struct Caller {
+    pub(super) context: WorkerContext,
+    pub(super) name: Party,
+    random: ChaCha12Rng,
+    /// Commands with an idempotency key that the module has executed.
+    answered: Vec<SentCommand>,
+}
+
+struct SentCommand {
+    number: u64,
+    request: Request,
+    first_sent: Instant,
+    outcome: Outcome,
+}
+
+/// The result of one request with a command.
+#[derive(Debug, PartialEq, Eq)]
+enum Attempt {
+    /// The outcome of the command, in all its attempts.
+    Final(Outcome),
+    SessionEnded,
+    /// This attempt had no effect, but an earlier one may have had.
+    NoEffect,
+    /// The outcome is unknown. The node may name the idempotency key that it has made.
+    Unknown(Option<String>),
+}
+
+impl Caller {
+    pub fn new(context: WorkerContext, id: u64) -> Self {
+        let random = generator(context.seed, 100 + id);
+        Self { context, name: Party::Client(id), random, answered: Vec::new() }
+    }
+
+    /// Sends requests until `stop` is set.
+    pub async fn run(mut self, stop: watch::Receiver<bool>) {
+        while !*stop.borrow() {
+            let (number, register) = (self.below(1 << 48), self.below(REGISTERS.into()) as u32);
+            let action = match self.below(20) {
+                0..7 => Some(Action::Add(number)),
+                7..10 => Some(Action::Put(register, number)),
+                10 => Some(Action::Broadcast),
+                11 => Some(Action::Timer(number % 4_000)),
+                12 => Some(Action::Trap),
+                13 => Some(Action::Fail),
+                14..16 => {
+                    self.read(Query::Register(register)).await;
+                    None
+                }
+                _ => {
+                    self.repeat_answered().await;
+                    None
+                }
+            };
+            if let Some(action) = action {
+                self.command(action, None).await;
+            }
+            self.pause().await;
+        }
+        for _ in 0..5 {
+            self.repeat_answered().await;
+        }
+    }
+
+    /// Sends a command, usually until its outcome is known. `session` is the header `Quorate-Session`.
+    pub(super) async fn command(&mut self, action: Action, session: Option<String>) -> Outcome {
+        let number = self.context.history.invoke(action);
+        let key = match self.below(3) {
+            0 if session.is_none() => None,
+            1 => Some(format!("quorate-{number}")),
+            _ => Some(format!("order-{number}")),
+        };
+        let user = self.any_user().filter(|_| session.is_none());
+        let is_of_user = user.is_some();
+        let headers = [(KEY, key), ("quorate-session", session), ("authorization", user)];
+        let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        let body = action.encode(number);
+        let mut request = Request { path: "/v1/call", headers: headers.collect(), body };
+        let first_sent = Instant::now();
+        let mut may_be_applied = false;
+        let outcome = loop {
+            let has_key = request.headers.iter().any(|(name, _)| *name == KEY);
+            match self.attempt(number, &request).await {
+                Attempt::Final(outcome) => break outcome,
+                Attempt::SessionEnded if may_be_applied => break Outcome::Unknown,
+                Attempt::SessionEnded => break Outcome::NotApplied,
+                Attempt::NoEffect if !may_be_applied && self.below(3) == 0 => {
+                    self.context.trace.count("http: given up after attempts without effect");
+                    break Outcome::NotApplied;
+                }
+                Attempt::NoEffect => {}
+                Attempt::Unknown(None) if !has_key => break Outcome::Unknown,
+                Attempt::Unknown(key) => {
+                    may_be_applied = true;
+                    request.headers.extend(key.filter(|_| !has_key).map(|key| (KEY, key)));
+                    self.context.trace.count("http: command repeated");
+                }
+            }
+            if first_sent.elapsed() > KEY_LIFETIME {
+                break Outcome::Unknown;
+            }
+            self.pause().await;
+        };
+        self.context.history.outcome(number, outcome);
+        if is_of_user && matches!(outcome, Outcome::Applied { .. }) {
+            self.context.trace.count("http: command of a user applied");
+        }
+        if matches!(outcome, Outcome::Applied { .. } | Outcome::Rejected { .. })
+            && request.headers.iter().any(|(name, _)| *name == KEY)
+        {
+            self.answered.push(SentCommand { number, request, first_sent, outcome });
+        }
+        outcome
+    }
+
+    /// Repeats a command as if its response had been lost. A final answer must be the same as before.
+    async fn repeat_answered(&mut self) {
+        self.answered.retain(|command| command.first_sent.elapsed() < KEY_LIFETIME);
+        if self.answered.is_empty() {
+            return;
+        }
+        let chosen = self.below(self.answered.len() as u64) as usize;
+        let command = self.answered.swap_remove(chosen);
+        let SentCommand { number, outcome: first, .. } = command;
+        if let Attempt::Final(again) = self.attempt(number, &command.request).await {
+            self.context.trace.count("http: answered command repeated");
+            if again != first {
+                self.context.trace.violation(format_args!(
+                    "exactly once: command {number} had the outcome {first:?}, and its repeat {again:?}"
+                ));
+            }
+        }
+        self.answered.push(command);
+    }
+
+    async fn attempt(&mut self, number: u64, request: &Request) -> Attempt {
+        let attempt = match self.exchange(request).await {
+            Err(Failure::NotSent) => Attempt::NoEffect,
+            Err(Failure::Lost) => Attempt::Unknown(None),
+            Ok((Some(index), response)) => {
+                Attempt::Final(Outcome::Applied { response: response.as_u64().unwrap(), index })
+            }
+            Ok((None, problem)) => self.believe(number, &problem),
+        };
+        self.context.trace.event(self.name, format_args!("command {number}: {attempt:?}"));
+        attempt
+    }
+
+    fn believe(&self, number: u64, problem: &Value) -> Attempt {
+        let text = |field: &str| problem[field].as_str().unwrap_or_default();
+        let (slug, applied) = (text("type").trim_start_matches("urn:quorate:"), text("applied"));
+        self.context.trace.count(format_args!("http: applied {applied}"));
+        self.context.trace.event(self.name, format_args!("{slug}, applied: {applied}"));
+        let had_no_effect = text("attempt") == "not-applied";
+        match (slug, applied) {
+            ("application-error" | "module-trapped", "no") => {
+                Attempt::Final(Outcome::Rejected { index: None })
+            }
+            ("unavailable" | "stopping", "no") => Attempt::Final(Outcome::NotApplied),
+            ("session-ended", "unknown") if had_no_effect => Attempt::SessionEnded,
+            ("unavailable" | "stopping", "unknown") if had_no_effect => Attempt::NoEffect,
+            (
+                "unavailable" | "stopping" | "session-ended" | "outcome-unknown" | "timeout",
+                "unknown",
+            ) => Attempt::Unknown(problem["key"].as_str().map(str::to_owned)),
+            ("no-json", "yes") => {
+                self.context.history.said_applied(number);
+                Attempt::Unknown(None)
+            }
+            _ => {
+                self.context.trace.violation(format_args!("http: command {number} got {problem}"));
+                Attempt::Final(Outcome::Unknown)
+            }
+        }
+    }
+
+    async fn read(&mut self, query: Query) {
+        let invoked = self.context.trace.tick();
+        let headers = Vec::from_iter(self.any_user().map(|user| ("authorization", user)));
+        let request = Request { path: "/v1/query", headers, body: query.encode() };
+        if let Ok((Some(index), answer)) = self.exchange(&request).await {
+            let value = answer["number"].as_u64().expect("a number");
+            self.context.trace.event(self.name, format_args!("read {query:?}: {value} at {index}"));
+            self.context.history.read(query, invoked, value, index);
+        }
+    }
+
+    /// Sends a request to any node. Returns the body, and after a success also the log index.
+    async fn exchange(&mut self, request: &Request) -> Result<(Option<u64>, Value), Failure> {
+        // An impatient client repeats a command while its first attempt is still under way.
+        let is_impatient = self.below(10) == 0 && !request.headers.is_empty();
+        let time_max = if is_impatient { Duration::from_millis(10) } else { ANSWER_TIME * 2 };
+        let node = self.any_node();
+        let mut response = self.send(request, node, time_max).await?;
+        let index = response.header("quorate-index").map(|index| index.parse().unwrap());
+        Ok((index, response.json().await?))
+    }
+
+    pub(super) async fn send(
+        &self,
+        request: &Request,
+        node: u64,
+        time_max: Duration,
+    ) -> Result<Response, Failure> {
+        self.context.trace.event(self.name, format_args!("sends {} to node-{node}", request.path));
+        request.send(&self.context.network, self.name, node, time_max).await
+    }
+
+    /// Returns the token of a user, or in half of the cases none.
+    fn any_user(&mut self) -> Option<String> {
+        ["ann", "bob"].get(self.below(4) as usize).map(|id| format!("Bearer dev:{id}"))
+    }
+
+    pub(super) fn any_node(&mut self) -> u64 {
+        let nodes = self.context.network.known_nodes();
+        nodes[self.below(nodes.len() as u64) as usize]
+    }
+
+    pub(super) async fn pause(&mut self) {
+        let pause = Duration::from_millis(self.below(PAUSE_MS_MAX));
+        tokio::time::sleep(pause).await;
+    }
+
+    pub(super) fn below(&mut self, bound: u64) -> u64 {
+        self.random.next_u64() % bound
+    }
+}

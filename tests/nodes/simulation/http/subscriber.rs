@@ -1,0 +1,125 @@
+//! A client that reads broadcasts from an HTTP stream, and continues the stream at any node.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::caller::Caller;
+use super::connection::{Request, Response};
+use crate::simulation::history::Outcome;
+use crate::simulation::model::Action;
+use crate::simulation::server_requests::ReceivedRequests;
+use crate::simulation::workload::WorkerContext;
+
+const OPEN_TIME: Duration = Duration::from_secs(3);
+const ACKNOWLEDGE_TIME: Duration = Duration::from_secs(1);
+/// A node sends a comment every five seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(7);
+
+/// The running client.
+pub struct Subscriber {
+    task: JoinHandle<()>,
+    /// The events of the newest session.
+    received: watch::Receiver<ReceivedRequests>,
+}
+
+impl Subscriber {
+    pub fn start(context: WorkerContext, id: u64) -> Self {
+        let (sessions, received) = watch::channel(ReceivedRequests::new(id, &context.trace));
+        let mut caller = Caller::new(context, id);
+        let task = tokio::spawn(async move {
+            loop {
+                let received = ReceivedRequests::new(id, &caller.context.trace);
+                sessions.send_replace(received.clone());
+                let (header, last_event) = Default::default();
+                let caller = &mut caller;
+                Session { caller, received, header, is_subscribed: false, last_event }.run().await;
+            }
+        });
+        Self { task, received }
+    }
+
+    /// Returns true if the client has received all broadcasts since its subscription.
+    pub fn has_received(&self, broadcasts: u64) -> bool {
+        self.received.borrow().is_complete(broadcasts)
+    }
+
+    pub fn stop(self) {
+        self.task.abort();
+    }
+}
+
+struct Session<'a> {
+    caller: &'a mut Caller,
+    received: ReceivedRequests,
+    /// Value of `Quorate-Session`, once a stream was open.
+    header: Option<String>,
+    is_subscribed: bool,
+    last_event: Option<String>,
+}
+
+impl Session<'_> {
+    /// Opens one stream after the other, until the session has ended.
+    async fn run(mut self) {
+        let trace = self.caller.context.trace.clone();
+        loop {
+            self.caller.pause().await;
+            let headers = [("quorate-session", &self.header), ("last-event-id", &self.last_event)];
+            let headers =
+                headers.into_iter().filter_map(|(name, value)| Some((name, value.clone()?)));
+            let request = Request {
+                path: "/v1/stream?ack=client",
+                headers: headers.collect(),
+                body: Vec::new(),
+            };
+            let node = self.caller.any_node();
+            let Ok(response) = self.caller.send(&request, node, OPEN_TIME).await else { continue };
+            match response.status {
+                200 => self.read(node, response).await,
+                404 => return trace.count("http: session ended"),
+                503 | 504 => {}
+                status => trace.violation(format_args!("http: a stream has the status {status}")),
+            }
+        }
+    }
+
+    /// Reads a stream until it ends or seems dead. Sometimes leaves it early.
+    async fn read(&mut self, node: u64, mut stream: Response) {
+        let trace = self.caller.context.trace.clone();
+        let header = stream.header("quorate-session").expect("a session").to_owned();
+        if self.header.replace(header).is_some() {
+            trace.count("http: stream continued");
+        }
+        if !self.is_subscribed {
+            let outcome = self.caller.command(Action::Subscribe, self.header.clone()).await;
+            let Outcome::Applied { response, .. } = outcome else { return };
+            self.received.subscribed_after(response);
+            self.is_subscribed = true;
+        }
+        while let Ok(Some(event)) = timeout(SILENCE_MAX, stream.read_until("\n\n")).await {
+            let field = |name| event.lines().find_map(|line| line.strip_prefix(name));
+            if let (Some(id), Some(data)) = (field("id: "), field("data: ")) {
+                if self.caller.below(30) == 0 {
+                    // The client has not handled this event, so the next stream must have it.
+                    return;
+                }
+                let (_, number) = id.rsplit_once('.').expect("an id");
+                self.received.receive(number.parse().unwrap(), data.as_bytes());
+                self.last_event = Some(id.to_owned());
+                trace.count("http: event received");
+                if self.caller.below(3) > 0 {
+                    continue;
+                }
+            }
+            if let Some(id) = &self.last_event {
+                let body = json!({"id": id}).to_string().into_bytes();
+                let request = Request { path: "/v1/ack", body, ..Request::default() };
+                // If this fails, a later acknowledgement covers the event.
+                drop(self.caller.send(&request, node, ACKNOWLEDGE_TIME).await);
+            }
+        }
+    }
+}

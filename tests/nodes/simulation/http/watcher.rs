@@ -1,0 +1,126 @@
+//! A client with live queries of the total and of all registers. The history compares its picture of the data
+//! with the model, after each event and at each index that a comment names.
+
+use std::time::Duration;
+
+use quorate_tests::events::Event;
+use serde_json::{Map, Value};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::caller::Caller;
+use super::connection::{Request, Response};
+use crate::simulation::model::Query;
+use crate::simulation::workload::{REGISTERS, WorkerContext};
+
+const OPEN_TIME: Duration = Duration::from_secs(6);
+/// A node sends a comment within five seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(7);
+
+/// The running client.
+pub struct Watcher {
+    task: JoinHandle<()>,
+    total: watch::Receiver<u64>,
+}
+
+impl Watcher {
+    /// Starts at `node`, and goes to any node when a stream ends. Watchers with an odd id are users.
+    pub fn start(context: WorkerContext, id: u64, mut node: u64) -> Self {
+        let (sender, total) = watch::channel(0);
+        let mut reader = Reader { caller: Caller::new(context, id), index: 0, total: sender };
+        let task = tokio::spawn(async move {
+            let json = |query: Query| serde_json::from_slice(&query.encode()).unwrap();
+            let named = queries().enumerate().map(|(n, query)| (n.to_string(), json(query)));
+            let body = Value::Object(named.collect::<Map<_, _>>()).to_string().into_bytes();
+            let user = (id % 2 == 1).then(|| ("authorization", format!("Bearer dev:{id}")));
+            let request = Request { path: "/v1/live", headers: Vec::from_iter(user), body };
+            loop {
+                reader.follow(&request, node).await;
+                reader.caller.pause().await;
+                node = reader.caller.any_node();
+            }
+        });
+        Self { task, total }
+    }
+
+    /// Returns the total of the last event.
+    pub fn total(&self) -> u64 {
+        *self.total.borrow()
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+fn queries() -> impl Iterator<Item = Query> {
+    [Query::Total].into_iter().chain((0..REGISTERS).map(Query::Register))
+}
+
+struct Reader {
+    caller: Caller,
+    /// The newest index of all streams.
+    index: u64,
+    total: watch::Sender<u64>,
+}
+
+impl Reader {
+    async fn follow(&mut self, request: &Request, node: u64) {
+        let trace = self.caller.context.trace.clone();
+        let invoked = trace.tick();
+        let Ok(response) = self.caller.send(request, node, OPEN_TIME).await else { return };
+        let read = match response.status {
+            200 => self.read(response, invoked).await,
+            // The node may not have noticed the end of earlier streams.
+            429 | 503 => Ok(()),
+            status => Err(format!("a stream has the status {status}")),
+        };
+        if let Err(violation) = read {
+            trace.violation(format_args!("live: node-{node}: {violation}"));
+        }
+    }
+
+    /// Reads a stream until it ends or seems dead.
+    async fn read(&mut self, mut stream: Response, invoked: u64) -> Result<(), String> {
+        let WorkerContext { trace, history, .. } = self.caller.context.clone();
+        let mut values: Vec<_> = queries().map(|_| None).collect();
+        while let Ok(Some(text)) = timeout(SILENCE_MAX, stream.read_until("\n\n")).await {
+            let Event { kind, index, data } = Event::parse(&text).unwrap();
+            let is_first = values[0].is_none();
+            match &*kind {
+                "end" if data["status"] == 503 => {
+                    trace.count("live: stream ended");
+                    break;
+                }
+                "comment" if is_first => continue,
+                "comment" => trace.count("live: index confirmed"),
+                "" => trace.count("live: event"),
+                _ => return Err(format!("unexpected event: {text}")),
+            }
+            if index < std::mem::replace(&mut self.index, index) {
+                return Err(format!("the index went back to {index}"));
+            }
+            for (name, answer) in data.as_object().into_iter().flatten() {
+                let value = answer["answer"]["number"].as_u64();
+                let old = std::mem::replace(&mut values[name.parse::<usize>().unwrap()], value);
+                if value.is_none() || value == old {
+                    return Err(format!("a problem, or an answer that has not changed: {text}"));
+                }
+            }
+            for (query, value) in queries().zip(&values) {
+                let value = value.ok_or_else(|| format!("the first event lacks {query:?}"))?;
+                history.live_answer(query, value, index);
+                if query == Query::Total {
+                    self.total.send_replace(value);
+                    if is_first {
+                        history.read(query, invoked, value, index);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}

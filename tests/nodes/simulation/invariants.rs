@@ -1,0 +1,375 @@
+//! Invariants that the simulation checks on all running nodes.
+//!
+//! | file | invariant | section of the Raft paper |
+//! |---|---|---|
+//! | `election_safety` | a term has at most one leader | 5.2 |
+//! | `votes` | terms and votes never go back | 5.1 |
+//! | `log_matching` | logs with the same entry are equal up to it | 5.3 |
+//! | `leader_completeness` | a leader has all entries that were committed in earlier terms | 5.4 |
+//! | `committed` | all nodes commit the same entry at an index | 5.4.2 |
+//! | `state_safety` | all nodes have the same state at an index | 5.4.3 |
+//! | `memberships` | all nodes get the same membership from an entry | 6 |
+//! | | an id is never used with two data directories | |
+//! | | a removed node does not lead | 4.2 of the dissertation |
+//! | `replicated_time` | replicated time never goes back, and is not ahead of correct clocks | |
+//! | `sessions` | a session does not expire while a leader answers its keep-alives | |
+
+mod committed;
+mod election_safety;
+mod leader_completeness;
+mod log_matching;
+mod memberships;
+mod replicated_time;
+mod sessions;
+mod state_safety;
+mod votes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use quorate_client::protocol::SessionId;
+use quorate_core::query;
+use quorate_node::RaftGroup;
+use quorate_raft::RaftRole;
+use quorate_raft::{Consensus, Leadership};
+use quorate_runtime::drive::Driver;
+use quorate_storage::LogPosition;
+use quorate_storage::log::{LogEntry, LogStore, Vote};
+use quorate_storage::state::StateStore;
+
+use crate::simulation::network::Network;
+use crate::simulation::trace::{Party, Trace};
+
+/// Checks the invariants. Clones share the state.
+#[derive(Clone)]
+pub struct Invariants {
+    trace: Trace,
+    network: Network,
+    seen: Arc<Mutex<Seen>>,
+}
+
+#[derive(Default)]
+struct Seen {
+    election_safety: election_safety::ElectionSafety,
+    votes: votes::Votes,
+    log_matching: log_matching::LogMatching,
+    leader_completeness: leader_completeness::LeaderCompleteness,
+    committed: committed::Committed,
+    state_safety: state_safety::StateSafety,
+    memberships: memberships::Memberships,
+    replicated_time: replicated_time::ReplicatedTime,
+    sessions: sessions::Sessions,
+    /// Nodes that may fail, with the event that this is for [`crate::simulation::coverage`].
+    expected_failures: BTreeMap<u64, &'static str>,
+    /// Nodes that an operator removes or replaces.
+    leaving: BTreeSet<u64>,
+    /// Installed snapshots and purges that were counted for [`crate::simulation::coverage`].
+    counted: BTreeSet<(u64, &'static str, u64)>,
+}
+
+/// Result of a check. An error describes the violation.
+type CheckResult = Result<(), String>;
+
+/// Time between two checks of a log.
+const LOG_INTERVAL: Duration = Duration::from_millis(50);
+
+impl Invariants {
+    pub fn new(trace: Trace, network: Network) -> Self {
+        Self { trace, network, seen: Arc::default() }
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn report(&self, result: CheckResult) {
+        if let Err(violation) = result {
+            self.trace.violation(violation);
+        }
+    }
+
+    /// Starts tasks that check a node until it ends.
+    pub fn watch(&self, id: u64, driver: &Driver, group: &RaftGroup) {
+        let vote = self.seen().votes.node_started(id, group.log().vote().as_ref());
+        self.report(vote);
+        let incarnation = group.local_node().name().incarnation;
+        let identity = self.seen().memberships.node_seen(id, incarnation);
+        self.report(identity);
+        let consensus = group.consensus().clone();
+        driver.task(self.clone().watch_leadership(id, consensus.clone()));
+        driver.task(self.clone().watch_applied(id, group));
+        let (log, state) = (group.log().clone(), group.state().clone());
+        driver.task(self.clone().watch_log(id, driver.clone(), consensus, log, state));
+        let (this, failure) = (self.clone(), group.failure().clone());
+        driver.task(async move {
+            let fault = failure.wait().await;
+            let name = Party::Node(id);
+            this.trace.event(name, format_args!("failed: {fault}"));
+            let expected = this.seen().expected_failures.get(&id).copied();
+            match expected {
+                Some(event) => this.trace.count(event),
+                None if fault.message.contains("was removed") => this.node_removed(id),
+                None => this.trace.violation(format_args!("{name} failed: {fault}")),
+            }
+        });
+    }
+
+    /// Allows an older state of the node after its next start.
+    pub fn node_ended(&self, id: u64) {
+        let mut seen = self.seen();
+        seen.votes.node_ended(id);
+        seen.replicated_time.node_ended(id);
+        seen.log_matching.node_ended(id);
+        seen.committed.node_ended(id);
+        seen.sessions.node_ended(id);
+        seen.expected_failures.remove(&id);
+    }
+
+    pub fn session_opened(&self, client: u64, session: SessionId) {
+        self.seen().sessions.opened(client, session);
+    }
+
+    pub fn vote_granted(&self, id: u64, vote: &Vote) {
+        let result = self.seen().votes.granted(id, vote);
+        self.report(result);
+    }
+
+    pub fn node_paused(&self, id: u64) {
+        self.seen().sessions.node_paused(id);
+    }
+
+    pub fn node_resumed(&self, id: u64) {
+        self.seen().sessions.node_resumed(id);
+    }
+
+    /// Checks that a session has expired when its client receives this reason.
+    pub fn expiry_received(&self, client: u64, session: SessionId) {
+        if self.seen().sessions.open().contains_key(&session) {
+            self.trace.violation(format_args!(
+                "sessions: client {client} lost {session}, which has not expired"
+            ));
+        }
+    }
+
+    /// Allows a node to fail until it ends. The failure counts as `event`.
+    pub fn expect_failure(&self, id: u64, event: &'static str) {
+        self.seen().expected_failures.insert(id, event);
+    }
+
+    /// Allows a node to stop because it was removed.
+    pub fn expect_removal(&self, id: u64) {
+        self.seen().leaving.insert(id);
+    }
+
+    /// Checks a node that stops because it was removed.
+    pub fn node_removed(&self, id: u64) {
+        if self.seen().leaving.contains(&id) {
+            self.trace.count("removed node stopped");
+        } else {
+            self.trace.violation(format_args!("membership: nobody has removed node {id}"));
+        }
+    }
+
+    /// Sets the upper limit of replicated time: the fastest correct wall clock.
+    pub fn set_good_clock(&self, wall_us: Arc<dyn Fn() -> u64 + Send + Sync>) {
+        self.seen().replicated_time.set_good_clock(wall_us);
+    }
+
+    /// Returns the highest commit index of all nodes.
+    pub fn committed_index(&self) -> u64 {
+        self.seen().committed.last_index()
+    }
+
+    async fn watch_leadership(self, id: u64, consensus: Consensus) {
+        let mut leadership = consensus.watch_leadership();
+        loop {
+            let now = *leadership.borrow_and_update();
+            self.check_leadership(id, now, &consensus);
+            if leadership.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn check_leadership(&self, id: u64, now: Leadership, consensus: &Consensus) {
+        let Leadership { term, is_leader, leader } = now;
+        self.trace.event(
+            Party::Node(id),
+            format_args!("has term {term}, is leader: {is_leader}, leader: {leader:?}"),
+        );
+        // A follower may know a leader before the term of this leader is on its disk.
+        let status = consensus.status();
+        let (leader_term, leader) =
+            if is_leader { (term, Some(id)) } else { (status.term, status.leader) };
+        let mut seen = self.seen();
+        let is_new = leader.map(|leader| seen.election_safety.observe(leader_term, leader, id));
+        let term = seen.votes.term(id, term);
+        drop(seen);
+        match is_new {
+            Some(Ok(true)) => self.trace.count("leader elected"),
+            Some(Err(violation)) => self.trace.violation(violation),
+            Some(Ok(false)) | None => {}
+        }
+        self.report(term);
+    }
+
+    fn watch_applied(
+        self,
+        id: u64,
+        group: &RaftGroup,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        let (recent, state) = (group.apply_status().clone(), group.state().clone());
+        async move {
+            let mut applied = recent.applied();
+            let mut last = 0;
+            loop {
+                applied.borrow_and_update();
+                for (index, hash) in recent.hashes() {
+                    if index > last {
+                        self.check_hash(id, index, hash);
+                        last = index;
+                    }
+                }
+                self.check_state(id, &state);
+                if applied.changed().await.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+
+    fn check_hash(&self, id: u64, index: u64, hash: [u8; 32]) {
+        let [a, b, c, d, ..] = hash;
+        let short = u32::from_be_bytes([a, b, c, d]);
+        self.trace.event(Party::Node(id), format_args!("applied {index} {short:08x}"));
+        let result = self.seen().state_safety.observe(id, index, hash);
+        self.report(result);
+    }
+
+    fn check_state(&self, id: u64, state: &StateStore) {
+        let view = state.view();
+        let meta = query::meta(&*view).expect("the state can be read");
+        let time = self.seen().replicated_time.observe(id, meta.time_us, meta.hash);
+        self.report(time);
+        if let Some(membership) = state.membership() {
+            let observed = self.seen().memberships.observe(id, &membership);
+            match observed {
+                Ok(Some(event)) => self.trace.count(event),
+                Ok(None) => {}
+                Err(violation) => self.trace.violation(violation),
+            }
+        }
+        let open = self.seen().sessions.open();
+        for (session, client) in open {
+            let known = query::session(&*view, session).expect("the state can be read");
+            let ended = self.seen().sessions.observe(id, session, known.is_some());
+            if ended {
+                let term = state.applied().map_or(0, |position| position.term);
+                self.check_expiry(id, client, session, term);
+            }
+        }
+    }
+
+    fn check_expiry(&self, id: u64, client: u64, session: SessionId, term: u64) {
+        let last_keep_alive = self.network.last_keep_alive(client);
+        let leader = self.seen().election_safety.leader(term);
+        let silence = last_keep_alive.map(|last| self.seen().sessions.silence(last, leader));
+        self.trace.count("session expired");
+        self.trace.event(
+            Party::Client(client),
+            format_args!(
+                "session {session} expired on node-{id}, {silence:?} after the last keep-alive"
+            ),
+        );
+        self.report(sessions::check_expiry(client, silence));
+    }
+
+    /// Checks the log at intervals. Reads only the entries after the commit index of the previous
+    /// check, because committed entries never change.
+    async fn watch_log(
+        self,
+        id: u64,
+        driver: Driver,
+        consensus: Consensus,
+        log: LogStore,
+        state: StateStore,
+    ) {
+        let mut from = 0;
+        loop {
+            let vote = log.vote();
+            let (bounds, committed) = (log.bounds(), log.committed());
+            let purged = bounds.purged.map(|id| id.index);
+            self.count_snapshots_and_purges(id, &consensus, &state, purged);
+            // The log has failed or was closed, so the node ends.
+            let Ok(entries) = log.read(from..bounds.end).await else {
+                return;
+            };
+            self.check_log(id, &entries, bounds.first, committed);
+            if let Some(committed) = committed {
+                from = committed.index.min(bounds.end);
+            }
+            self.report(vote.map_or(Ok(()), |vote| self.seen().votes.durable(id, &vote)));
+            let leadership = consensus.leadership();
+            if leadership.is_leader {
+                self.check_leader(id, leadership.term);
+            }
+            self.count_backpressure(&consensus, &state);
+            driver.sleep(LOG_INTERVAL).await;
+        }
+    }
+
+    fn check_log(&self, id: u64, entries: &[LogEntry], first: u64, committed: Option<LogPosition>) {
+        let mut seen = self.seen();
+        let seen = &mut *seen;
+        let matching = seen.log_matching.observe(id, entries, first);
+        let log = seen.log_matching.log(id);
+        let committed = committed.map(|committed| seen.committed.observe(id, committed, log));
+        self.report(matching);
+        self.report(committed.unwrap_or(Ok(())));
+    }
+
+    fn check_leader(&self, id: u64, term: u64) {
+        let mut seen = self.seen();
+        let seen = &mut *seen;
+        let log = seen.log_matching.log(id);
+        let completeness = &mut seen.leader_completeness;
+        self.report(completeness.observe(id, term, log, &seen.committed));
+        self.report(seen.memberships.check_leader(id, term));
+    }
+
+    fn count_snapshots_and_purges(
+        &self,
+        id: u64,
+        consensus: &Consensus,
+        state: &StateStore,
+        purged: Option<u64>,
+    ) {
+        let installed = state.installed().map(|position| position.index);
+        let events = [("snapshot installed", installed), ("log purged", purged)];
+        for (event, index) in events {
+            if let Some(index) = index
+                && self.seen().counted.insert((id, event, index))
+            {
+                let name = Party::Node(id);
+                self.trace.event(name, format_args!("{event} up to {index}"));
+                self.trace.count(event);
+                if event == "snapshot installed" && consensus.status().role == RaftRole::Learner {
+                    self.trace.count("snapshot installed by a learner");
+                }
+            }
+        }
+    }
+
+    fn count_backpressure(&self, consensus: &Consensus, state: &StateStore) {
+        let status = consensus.status();
+        let committed = status.committed_index.unwrap_or(0);
+        let lag = committed.saturating_sub(status.applied_index.unwrap_or(0));
+        if status.role == RaftRole::Follower && lag > crate::simulation::cluster::APPLY_LAG_MAX {
+            self.trace.count("follower refuses entries: apply is behind");
+        }
+        if state.is_at_capacity() {
+            self.trace.count("memtables at their limit");
+        }
+    }
+}

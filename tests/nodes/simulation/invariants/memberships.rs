@@ -1,0 +1,86 @@
+//! All nodes get the same membership from a log entry. No id is used with two data directories. A
+//! removed node does not lead.
+
+use std::collections::BTreeMap;
+
+use quorate_raft::encoding::decode_stored_membership;
+use quorate_storage::LogPosition;
+use quorate_storage::state::Membership;
+
+use super::CheckResult;
+
+#[derive(Default)]
+pub struct Memberships {
+    /// Applied memberships by the position of their log entry.
+    known: BTreeMap<LogPosition, AppliedMembership>,
+    /// Random id of the data directory of each node.
+    incarnations: BTreeMap<u64, [u8; 16]>,
+}
+
+struct AppliedMembership {
+    encoded: Vec<u8>,
+    is_joint: bool,
+    members: Vec<u64>,
+}
+
+impl Memberships {
+    /// Checks the membership of a node. Returns an event for [`crate::simulation::coverage`].
+    pub fn observe(
+        &mut self,
+        id: u64,
+        membership: &Membership,
+    ) -> Result<Option<&'static str>, String> {
+        let position = membership.position;
+        if let Some(known) = self.known.get(&position) {
+            if known.encoded == *membership.encoded {
+                return Ok(None);
+            }
+            return Err(format!(
+                "membership: node {id} has a different membership of entry {position:?}"
+            ));
+        }
+        let decoded = decode_stored_membership(&membership.encoded).expect("a membership");
+        for (node, member) in decoded.nodes() {
+            self.node_seen(*node, member.incarnation)?;
+        }
+        let applied = AppliedMembership {
+            encoded: membership.encoded.to_vec(),
+            is_joint: decoded.get_joint_config().len() > 1,
+            members: decoded.nodes().map(|(node, _)| *node).collect(),
+        };
+        let before = self.known.range(..position).next_back();
+        let event = match before {
+            Some((before, known)) if known.is_joint && !applied.is_joint => {
+                let is_same_leader = before.term == position.term;
+                Some(if is_same_leader {
+                    "voters changed"
+                } else {
+                    "voters changed by two leaders"
+                })
+            }
+            _ => None,
+        };
+        self.known.insert(position, applied);
+        Ok(event)
+    }
+
+    /// Checks that a node has the same data directory as ever.
+    pub fn node_seen(&mut self, id: u64, incarnation: [u8; 16]) -> CheckResult {
+        if *self.incarnations.entry(id).or_insert(incarnation) == incarnation {
+            return Ok(());
+        }
+        Err(format!("membership: node {id} has another data directory than before"))
+    }
+
+    /// Checks that the leader of a term was not removed in an earlier term.
+    pub fn check_leader(&self, id: u64, term: u64) -> CheckResult {
+        let is_member = |membership: &AppliedMembership| membership.members.contains(&id);
+        let mut since = self.known.iter().skip_while(|(_, membership)| !is_member(membership));
+        match since.find(|(_, membership)| !is_member(membership)) {
+            Some((removed, _)) if removed.term < term => Err(format!(
+                "membership: node {id} leads in term {term}, but was removed by entry {removed:?}"
+            )),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! A session does not expire before its timeout has passed since the last answered keep-alive. The
+//! time in which the leader was paused does not count.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use quorate_client::protocol::SessionId;
+use tokio::time::Instant;
+
+use super::CheckResult;
+use crate::simulation::cluster::SESSION_TIMEOUT;
+
+#[derive(Default)]
+pub struct Sessions {
+    /// Open sessions with their clients.
+    open: BTreeMap<SessionId, u64>,
+    /// Nodes with the sessions in their state.
+    present: BTreeSet<(u64, SessionId)>,
+    /// Node, start and end of each pause.
+    pauses: Vec<(u64, Instant, Option<Instant>)>,
+}
+
+impl Sessions {
+    /// Adds the new session of a client. The previous session is not checked any more.
+    pub fn opened(&mut self, client: u64, session: SessionId) {
+        self.open.retain(|_, owner| *owner != client);
+        self.open.insert(session, client);
+    }
+
+    /// Returns the open sessions with their clients.
+    pub fn open(&self) -> BTreeMap<SessionId, u64> {
+        self.open.clone()
+    }
+
+    pub fn node_paused(&mut self, id: u64) {
+        self.pauses.push((id, Instant::now(), None));
+    }
+
+    pub fn node_resumed(&mut self, id: u64) {
+        let pauses = self.pauses.iter_mut().filter(|(node, ..)| *node == id);
+        for (.., end) in pauses {
+            end.get_or_insert_with(Instant::now);
+        }
+    }
+
+    /// Returns the time since the last keep-alive, without the pauses of the leader.
+    pub fn silence(&self, last_keep_alive: Instant, leader: Option<u64>) -> Duration {
+        let now = Instant::now();
+        let pauses = self.pauses.iter().filter(|(node, ..)| Some(*node) == leader);
+        let overlaps = pauses.map(|(_, begin, end)| {
+            let end = end.unwrap_or(now);
+            end.saturating_duration_since((*begin).max(last_keep_alive))
+        });
+        let paused: Duration = overlaps.sum();
+        now.duration_since(last_keep_alive).saturating_sub(paused)
+    }
+
+    /// Forgets the sessions of a node, because the node may restart with an older state.
+    pub fn node_ended(&mut self, id: u64) {
+        self.present.retain(|(node, _)| *node != id);
+        self.node_resumed(id);
+    }
+
+    /// Returns true if the session has ended, and this node is the first without it.
+    pub fn observe(&mut self, id: u64, session: SessionId, is_known: bool) -> bool {
+        if is_known {
+            self.present.insert((id, session));
+            return false;
+        }
+        // A node that is behind may not have the session yet.
+        self.present.remove(&(id, session)) && self.open.remove(&session).is_some()
+    }
+}
+
+/// Largest error of a leader that measures its own pauses.
+const TOLERANCE: Duration = Duration::from_millis(100);
+
+/// Checks that a session has expired after its timeout only.
+pub fn check_expiry(client: u64, silence: Option<Duration>) -> CheckResult {
+    match silence {
+        Some(silence) if silence + TOLERANCE < SESSION_TIMEOUT => Err(format!(
+            "sessions: the session of client {client} expired {silence:?} after a keep-alive"
+        )),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,104 @@
+//! Whole clusters and their clients on one thread. Network, disks and clocks are in memory.
+//!
+//! A seed decides everything that happens, so a failure can be repeated. Each run needs its own
+//! process, because random numbers depend on what the process did before. docs/internals/testing.md describes
+//! the failures and the checks.
+#![allow(unreachable_pub, reason = "modules of a test")]
+
+mod client_socket;
+mod cluster;
+mod coverage;
+mod deployments;
+mod faults;
+mod history;
+mod http;
+mod invariants;
+#[allow(dead_code, reason = "other tests use the rest")]
+#[path = "../memory/start.rs"]
+mod memory_node;
+mod model;
+mod network;
+mod process;
+mod randomness;
+mod run;
+mod server_requests;
+mod trace;
+mod transport;
+mod workload;
+
+use coverage::Coverage;
+use process::Run;
+
+/// First seed of the long test.
+const SEED: &str = "QUORATE_SEED";
+/// Number of seeds of the long test.
+const SEEDS: &str = "QUORATE_SEEDS";
+/// Seeds of the short test.
+const FEW_SEEDS: std::ops::Range<u64> = 1000..1010;
+/// Number of seeds that must cover all events in [`coverage`].
+const MANY_SEEDS: u64 = 200;
+
+fn number(variable: &str) -> Option<u64> {
+    let value = std::env::var(variable).ok()?;
+    Some(value.parse().expect("a number"))
+}
+
+/// Runs one seed on each core at a time. Returns how often each event happened.
+fn run_seeds(seeds: std::ops::Range<u64>) -> Coverage {
+    let threads = std::thread::available_parallelism().map_or(2, std::num::NonZero::get);
+    let seeds = std::sync::Mutex::new(seeds);
+    let next = || seeds.lock().unwrap().next();
+    let ended = std::sync::Mutex::new((Coverage::default(), Vec::new()));
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(|| {
+                while let Some(seed) = next() {
+                    let finished = Run::start(seed).finish();
+                    let (coverage, failures) = &mut *ended.lock().unwrap();
+                    match finished {
+                        Ok(run) => coverage.add(&run.output),
+                        Err(failure) => {
+                            println!("{failure}\n");
+                            failures.push(seed);
+                        }
+                    }
+                }
+            });
+        }
+    });
+    let (coverage, failures) = ended.into_inner().unwrap();
+    assert!(failures.is_empty(), "seeds that failed: {failures:?}");
+    coverage
+}
+
+#[test]
+#[ignore = "soak"]
+fn same_seed_has_the_same_trace() {
+    let runs = [11, 11, 12].map(Run::start);
+    let [first, second, other] = runs.map(|run| run.finish().unwrap_or_else(|e| panic!("{e}")));
+    let difference =
+        first.trace.lines().zip(second.trace.lines()).find(|(first, second)| first != second);
+    assert_eq!(difference, None, "the same seed has another trace");
+    assert!(first.trace == second.trace, "the same seed has a longer trace");
+    assert!(first.trace != other.trace, "another seed has the same trace");
+}
+
+#[test]
+fn seeds_hold_invariants() {
+    if let Some(seed) = number(process::RUN_SEED) {
+        return process::run_here(seed);
+    }
+    println!("{}", run_seeds(FEW_SEEDS));
+}
+
+#[test]
+#[ignore = "soak"]
+fn many_seeds_hold_invariants_and_cover_all_faults() {
+    let first = number(SEED).unwrap_or(FEW_SEEDS.start);
+    let count = number(SEEDS).unwrap_or(MANY_SEEDS);
+    let coverage = run_seeds(first..first + count);
+    println!("{coverage}");
+    if count >= MANY_SEEDS {
+        coverage.check();
+    }
+}

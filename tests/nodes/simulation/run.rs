@@ -1,0 +1,243 @@
+//! Runs one simulation.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_core::query;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::simulation::cluster::Cluster;
+use crate::simulation::faults::Faults;
+use crate::simulation::history::{FinalState, History};
+use crate::simulation::http::{Caller, Subscriber, Watcher};
+use crate::simulation::invariants::Invariants;
+use crate::simulation::model::Action;
+use crate::simulation::network::Network;
+use crate::simulation::randomness::generator;
+use crate::simulation::trace::Trace;
+use crate::simulation::workload::{WORKERS, Worker, WorkerContext};
+
+/// Result of a simulation.
+pub struct Outcome {
+    pub trace: Trace,
+    pub summary: String,
+}
+
+/// Time limit of each step after the last fault.
+const STEP_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// Returns the number of nodes: five for every fifth seed.
+fn node_count(seed: u64) -> u64 {
+    if seed.is_multiple_of(5) { 5 } else { 3 }
+}
+
+/// Runs the simulation of `seed` on this thread. Calls `on_start` with the trace first.
+pub fn run(seed: u64, on_start: impl FnOnce(Trace)) -> Outcome {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .expect("a runtime");
+    runtime.block_on(async {
+        let trace = Trace::new();
+        on_start(trace.clone());
+        simulate(seed, trace).await
+    })
+}
+
+async fn simulate(seed: u64, trace: Trace) -> Outcome {
+    let begin = Instant::now();
+    let summary = tokio::time::timeout(Duration::from_secs(3600), run_cluster(seed, trace.clone()));
+    let summary = summary.await.unwrap_or_else(|_| {
+        trace.violation("the simulation does not end");
+        String::new()
+    });
+    trace.event("run", "ended");
+    Outcome {
+        summary: format!(
+            "{} nodes, {summary}, {} s simulated, {} lines",
+            node_count(seed),
+            begin.elapsed().as_secs(),
+            trace.text().lines().count()
+        ),
+        trace,
+    }
+}
+
+async fn run_cluster(seed: u64, trace: Trace) -> String {
+    let network = Network::new(seed, trace.clone());
+    let invariants = Invariants::new(trace.clone(), network.clone());
+    let history = History::new(trace.clone());
+    let mut cluster =
+        Cluster::new(seed, node_count(seed), network.clone(), trace.clone(), invariants.clone());
+    for node in cluster.ids() {
+        cluster.start(node).await;
+    }
+    let context = WorkerContext {
+        seed,
+        network: network.clone(),
+        trace: trace.clone(),
+        invariants: invariants.clone(),
+        history: history.clone(),
+    };
+    let (stop, stopped) = watch::channel(false);
+    let mut workers = Vec::new();
+    for id in 1..=WORKERS {
+        let worker = match Worker::connect(context.clone(), id).await {
+            Ok(worker) => worker,
+            Err(error) => {
+                trace.violation(format_args!("client {id} gets no session: {error}"));
+                return String::new();
+            }
+        };
+        workers.push(tokio::spawn(worker.run(stopped.clone())));
+    }
+    let caller = tokio::spawn(Caller::new(context.clone(), WORKERS + 1).run(stopped.clone()));
+    let subscriber = Subscriber::start(context.clone(), WORKERS + 2);
+    let watch = |node| Watcher::start(context.clone(), WORKERS + 2 + node, node);
+    let watchers: Vec<_> = cluster.ids().into_iter().map(watch).collect();
+
+    Faults::new(generator(seed, 3), network, trace.clone(), history.clone())
+        .run(&mut cluster)
+        .await;
+
+    // No more faults: all clients must end, the members must be as planned, and all nodes must become
+    // equal.
+    trace.event("run", "no more faults");
+    wait_for_answers(&history, &trace).await;
+    stop.send_replace(true);
+    let mut ended = Vec::new();
+    for worker in workers {
+        match tokio::time::timeout(STEP_TIME_MAX * 2, worker).await {
+            Ok(worker) => ended.push(worker.expect("a client does not panic")),
+            Err(_) => trace.violation("liveness: a client does not end"),
+        }
+    }
+    match tokio::time::timeout(STEP_TIME_MAX * 2, caller).await {
+        Ok(ended) => ended.expect("a client does not panic"),
+        Err(_) => trace.violation("liveness: the client of the HTTP API does not end"),
+    }
+    wait_for_members(&mut cluster, &trace).await;
+    let last = read_final_state(context, &trace, &mut ended, subscriber, watchers).await;
+    wait_until_equal(&cluster, &invariants, &trace).await;
+    if let Some(final_state) = &last {
+        cluster.check_deployments(final_state.data_version);
+    }
+    last.map_or_else(String::new, |final_state| history.check(&final_state).to_string())
+}
+
+/// Lets the clients go on until they have enough answers. The faults may have kept the cluster from
+/// serving for almost the whole run.
+async fn wait_for_answers(history: &History, trace: &Trace) {
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    while !history.has_enough_answers() {
+        if Instant::now() > deadline {
+            return trace.violation("liveness: the clients get too few answers");
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// Waits until the members are as planned, and removed nodes have stopped.
+async fn wait_for_members(cluster: &mut Cluster, trace: &Trace) {
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    loop {
+        cluster.start_all().await;
+        match cluster.check_members().await {
+            Ok(()) => return trace.event("run", "all members are as planned"),
+            Err(difference) if Instant::now() > deadline => {
+                return trace.violation(format_args!("liveness: wrong members: {difference}"));
+            }
+            Err(_) => tokio::time::sleep(Duration::from_millis(500)).await,
+        }
+    }
+}
+
+/// Reads the final state with a new client, after all timers have fired and all clients have
+/// received their requests.
+async fn read_final_state(
+    context: WorkerContext,
+    trace: &Trace,
+    workers: &mut [Worker],
+    subscriber: Subscriber,
+    watchers: Vec<Watcher>,
+) -> Option<FinalState> {
+    let mut worker = match Worker::connect(context, 0).await {
+        Ok(worker) => worker,
+        Err(error) => {
+            trace.violation(format_args!("liveness: a new client gets no session: {error}"));
+            return None;
+        }
+    };
+    let Some(broadcasts) = worker.command(Action::Broadcast).await else {
+        trace.violation("liveness: the command of a new client fails");
+        return None;
+    };
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    while let Some(worker) = workers.iter_mut().find(|worker| !worker.has_received(broadcasts)) {
+        if Instant::now() > deadline {
+            let name = worker.name();
+            trace.violation(format_args!("requests: {name} does not receive all of them"));
+            break;
+        }
+        worker.check_session().await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    while !subscriber.has_received(broadcasts) {
+        if Instant::now() > deadline {
+            trace.violation("requests: the HTTP stream does not have all of them");
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    subscriber.stop();
+    // The longest timer has four seconds. Replicated time runs up to 10 % slower than the clocks
+    // after it was ahead of them.
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let total = worker.command(Action::Add(1)).await;
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    while watchers.iter().any(|watcher| total.is_some_and(|total| watcher.total() < total)) {
+        if Instant::now() > deadline {
+            trace.violation("live: a stream does not get the last change");
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    drop(watchers);
+    let final_state = worker.final_state().await;
+    if final_state.is_none() {
+        trace.violation("liveness: a new client cannot read");
+    }
+    final_state
+}
+
+/// Waits until all nodes have applied all committed entries and have the same state.
+async fn wait_until_equal(cluster: &Cluster, invariants: &Invariants, trace: &Trace) {
+    let deadline = Instant::now() + STEP_TIME_MAX;
+    loop {
+        let states: BTreeMap<_, _> = cluster
+            .running()
+            .map(|(id, node)| {
+                let view = node.state().view();
+                let meta = query::meta(&*view).expect("the state can be read");
+                (id, (view.applied_index(), meta.hash))
+            })
+            .collect();
+        let first = states.values().next().copied().unwrap_or_default();
+        let is_equal = states.values().all(|state| *state == first);
+        if states.len() == cluster.ids().len()
+            && is_equal
+            && first.0 >= invariants.committed_index()
+        {
+            return trace.event("run", format_args!("all nodes have applied {}", first.0));
+        }
+        if Instant::now() > deadline {
+            let committed = invariants.committed_index();
+            return trace.violation(format_args!(
+                "liveness: the nodes stay different; committed: {committed}, states: {states:02x?}"
+            ));
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}

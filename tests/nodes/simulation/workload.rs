@@ -1,0 +1,408 @@
+//! Clients that send random commands and queries, and record the answers in the history.
+
+use std::time::Duration;
+
+use quorate_client::protocol::RequestId;
+use quorate_client::{
+    AppliedCommand, CallError, CallRejection, Client, ClientBuilder, ConnectError, QueryAnswer,
+    SeededRandomness, SessionEndReason,
+};
+use rand_chacha::ChaCha12Rng;
+use rand_core::Rng;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use crate::simulation::client_socket::ClientTransport;
+use crate::simulation::cluster::SESSION_TIMEOUT;
+use crate::simulation::history::{Execution, FinalState, History, Outcome};
+use crate::simulation::invariants::Invariants;
+use crate::simulation::memory_node::client_endpoint;
+use crate::simulation::model::{Action, Query};
+use crate::simulation::network::Network;
+use crate::simulation::randomness::generator;
+use crate::simulation::server_requests::ReceivedRequests;
+use crate::simulation::trace::{Party, Trace};
+
+/// Number of all clients. Those of the HTTP API have the last ids.
+pub const CLIENTS: u64 = 8;
+/// Number of clients with a session of their own, with the ids 1 to 6.
+pub const WORKERS: u64 = 6;
+/// Clients that only send queries, at short intervals. They learn about a new leader only from
+/// answers.
+const READERS: [u64; 2] = [4, 5];
+/// Client that mostly sends keep-alives only.
+const IDLE: u64 = 6;
+pub const REGISTERS: u32 = 3;
+
+/// Shared parts of a simulation that each client needs.
+#[derive(Clone)]
+pub struct WorkerContext {
+    pub seed: u64,
+    pub network: Network,
+    pub trace: Trace,
+    pub invariants: Invariants,
+    pub history: History,
+}
+
+/// A client with its session.
+pub struct Worker {
+    context: WorkerContext,
+    id: u64,
+    random: ChaCha12Rng,
+    client: Client,
+    received: ReceivedRequests,
+    /// Commands with an unknown outcome.
+    pending: Vec<(u64, RequestId)>,
+    /// Another process had the session before, and may use the same request ids.
+    is_continued: bool,
+}
+
+impl Worker {
+    pub async fn connect(context: WorkerContext, id: u64) -> Result<Self, ConnectError> {
+        let mut random = generator(context.seed, 100 + id);
+        let (client, received) = connect(&context, id, &mut random).await?;
+        Ok(Self { context, id, random, client, received, pending: Vec::new(), is_continued: false })
+    }
+
+    /// Sends requests until `stop` is set. Then asks for the unknown outcomes.
+    pub async fn run(mut self, stop: watch::Receiver<bool>) -> Self {
+        let only_reads = READERS.contains(&self.id);
+        if !only_reads && self.id != IDLE {
+            self.command(Action::Subscribe).await;
+        }
+        while !*stop.borrow() {
+            let draw = self.random.next_u32() % 100;
+            let pause_ms_max = if self.id == IDLE {
+                self.read_something().await;
+                20_000
+            } else if only_reads {
+                self.read_something().await;
+                120
+            } else {
+                self.send_something(draw).await;
+                300
+            };
+            let pause = Duration::from_millis(u64::from(self.random.next_u32() % pause_ms_max));
+            let mut stopped = stop.clone();
+            tokio::select! {
+                biased;
+                _ = stopped.wait_for(|stopped| *stopped) => break,
+                () = tokio::time::sleep(pause) => {}
+            }
+        }
+        self.resolve_outcomes().await;
+        self
+    }
+
+    async fn send_something(&mut self, draw: u32) {
+        let number = self.random.next_u64() >> 16;
+        let register = self.random.next_u32() % REGISTERS;
+        let action = match draw {
+            0..20 => return self.read_something().await,
+            20..24 => return self.burst().await,
+            24 => return self.restart().await,
+            25..45 => Action::Add(number),
+            45..60 => Action::Put(register, number),
+            60..70 => match self.read(Query::Register(register)).await {
+                Some(expected) => Action::Swap(register, expected, number),
+                None => return,
+            },
+            70..82 => Action::Broadcast,
+            82..88 => Action::Timer(number % 4_000),
+            88..92 => Action::Trap,
+            92..96 => Action::Fail,
+            _ => Action::Fill(1 + (number % 6_000) as u32),
+        };
+        self.command(action).await;
+    }
+
+    async fn read_something(&mut self) {
+        let query = match self.random.next_u32() % (REGISTERS + 1) {
+            REGISTERS.. => Query::Total,
+            register => Query::Register(register),
+        };
+        self.read(query).await;
+    }
+
+    /// Sends several commands at once.
+    async fn burst(&mut self) {
+        let count = 2 + self.random.next_u32() % 4;
+        let calls: Vec<_> = (0..count)
+            .map(|_| {
+                let action = Action::Add(self.random.next_u64() >> 16);
+                let number = self.context.history.invoke(action);
+                let client = self.client.clone();
+                async move { (number, client.call_bytes(action.encode(number)).await) }
+            })
+            .collect();
+        self.context.trace.count("burst of commands");
+        let mut has_ended = false;
+        for (number, outcome) in futures::future::join_all(calls).await {
+            has_ended |= self.record(number, outcome);
+        }
+        if has_ended {
+            self.connect_again().await;
+        }
+    }
+
+    /// Continues the session in another process while the first one has commands in progress. The
+    /// outcomes of these commands stay unknown, and they must not affect the other process.
+    async fn restart(&mut self) {
+        let Some((session, secret)) = self.client.session() else {
+            return;
+        };
+        for _ in 0..3 {
+            let action = Action::Add(self.random.next_u64() >> 16);
+            let number = self.context.history.invoke(action);
+            let client = self.client.clone();
+            tokio::spawn(async move { drop(client.call_bytes(action.encode(number)).await) });
+        }
+        let delay_ms = u64::from(self.random.next_u32() % 8);
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        self.pending.clear();
+        self.event("continues its session in another process");
+        let resumed = builder(&self.context, self.id, &mut self.random).resume(session, secret);
+        match resumed.connect().await {
+            Ok(client) => {
+                self.context.trace.count("session continued by another process");
+                // Tasks of the first process may still use the old client.
+                self.client = client;
+                self.is_continued = true;
+                let random = generator(self.random.next_u64(), 1);
+                self.received.receive_from(&self.client, random);
+            }
+            Err(error) => {
+                self.event(format_args!("fails to continue its session: {error}"));
+                self.connect_again().await;
+                Box::pin(self.command(Action::Subscribe)).await;
+            }
+        }
+    }
+
+    /// Sends a command. Returns its response, or `None` without one.
+    pub async fn command(&mut self, action: Action) -> Option<u64> {
+        let number = self.context.history.invoke(action);
+        let outcome = self.client.call_bytes(action.encode(number)).await;
+        let response = outcome.as_ref().ok().map(response);
+        if let (Action::Subscribe, Some(broadcasts)) = (action, response) {
+            self.received.subscribed_after(broadcasts);
+        }
+        if self.record(number, outcome) {
+            self.connect_again().await;
+            if action == Action::Subscribe {
+                return None;
+            }
+            Box::pin(self.command(Action::Subscribe)).await;
+        }
+        response
+    }
+
+    /// Sends a query. Returns `None` if it fails.
+    pub async fn read(&mut self, query: Query) -> Option<u64> {
+        let invoked = self.context.trace.tick();
+        let (answer, index) = self.query(query.encode()).await?;
+        let value = answer["number"].as_u64().expect("a number");
+        self.event(format_args!("read {query:?}: {value} at {index}"));
+        self.context.history.read(query, invoked, value, index);
+        Some(value)
+    }
+
+    /// Returns the answer to a query and its index.
+    async fn query(&mut self, query: Vec<u8>) -> Option<(Value, u64)> {
+        match self.client.query_bytes(query).await {
+            Ok(QueryAnswer { applied_index, answer }) => {
+                let answer = serde_json::from_slice(&answer).expect("the module answers in JSON");
+                Some((answer, applied_index.0))
+            }
+            Err(CallError::SessionEnded { end, .. }) => {
+                self.event(format_args!("session ended: {end}"));
+                self.record_end(&end);
+                self.connect_again().await;
+                None
+            }
+            Err(error) => {
+                self.event(format_args!("read failed: {error}"));
+                None
+            }
+        }
+    }
+
+    /// Queries the commands that took effect and the timers that fired.
+    pub async fn final_state(&mut self) -> Option<FinalState> {
+        let (layout, _) = self.query(b"\"layout\"".to_vec()).await?;
+        let data_version = number(&layout["number"]);
+        let mut final_state = FinalState { data_version, ..FinalState::default() };
+        let mut from = 0;
+        loop {
+            let query = json!({"executed": from});
+            let (page, _) = self.query(serde_json::to_vec(&query).ok()?).await?;
+            let page = page["executed"].as_array().expect("a page").clone();
+            let Some(last) = page.last() else { break };
+            from = number(&last[0]) + 1;
+            for entry in &page {
+                let execution = Execution {
+                    times: number(&entry[1]["times"]),
+                    index: number(&entry[1]["index"]),
+                    position: number(&entry[1]["position"]),
+                    data_version: number(&entry[1]["layout"]),
+                };
+                final_state.executed.insert(number(&entry[0]), execution);
+            }
+        }
+        let (fired, _) = self.query(b"\"fired\"".to_vec()).await?;
+        for entry in fired["fired"].as_array().expect("firings") {
+            let firing = &entry[1];
+            let firing = (number(&firing["due"]), number(&firing["at"]), number(&firing["times"]));
+            final_state.fired.insert(number(&entry[0]), firing);
+        }
+        Some(final_state)
+    }
+
+    /// Opens a new session if the present one has ended. Only a call notices that.
+    pub async fn check_session(&mut self) {
+        self.read_something().await;
+    }
+
+    /// Returns true if the client has received all broadcasts since its subscription. `broadcasts`
+    /// is the total number.
+    pub fn has_received(&self, broadcasts: u64) -> bool {
+        self.received.is_complete(broadcasts)
+    }
+
+    pub fn name(&self) -> Party {
+        Party::Client(self.id)
+    }
+
+    fn event(&self, event: impl std::fmt::Display) {
+        self.context.trace.event(self.name(), event);
+    }
+
+    /// Records the outcome of a command. Returns true if the session has ended.
+    fn record(&mut self, number: u64, outcome: Result<AppliedCommand, CallError>) -> bool {
+        let history = &self.context.history;
+        match outcome {
+            Ok(applied) => {
+                let (value, index) = (response(&applied), applied.commit_index);
+                self.event(format_args!("command {number}: {value} at {index}"));
+                let (response, index) = (value, index.0);
+                history.outcome(number, Outcome::Applied { response, index });
+                false
+            }
+            Err(error) => {
+                self.event(format_args!("command {number}: {error}"));
+                match error {
+                    CallError::OutcomeUnknown { request_id } => {
+                        self.context.trace.count("outcome unknown");
+                        self.pending.push((number, request_id));
+                    }
+                    CallError::OutcomeLost { .. } => self.context.trace.count("outcome lost"),
+                    // The first process used the request id before.
+                    CallError::Rejected { rejection: CallRejection::Conflict, .. }
+                        if self.is_continued =>
+                    {
+                        self.context.trace.count("request id used by both processes");
+                        history.outcome(number, Outcome::NotApplied);
+                    }
+                    CallError::Rejected { commit_index, .. } if !error.is_outcome_unknown() => {
+                        let index = commit_index.map(|index| index.0);
+                        history.outcome(number, Outcome::Rejected { index });
+                    }
+                    CallError::SessionEnded { end, request_id } => {
+                        self.record_end(&end);
+                        if request_id.is_none() {
+                            history.outcome(number, Outcome::NotApplied);
+                        }
+                        return true;
+                    }
+                    CallError::NotApplied { .. } => {
+                        history.outcome(number, Outcome::NotApplied);
+                    }
+                    other => self.context.trace.violation(format_args!("{other}")),
+                }
+                false
+            }
+        }
+    }
+
+    /// Checks the reason for the end of the session.
+    fn record_end(&self, end: &SessionEndReason) {
+        match (end, self.client.session_id()) {
+            (SessionEndReason::Expired, Some(session)) => {
+                self.context.invariants.expiry_received(self.id, session);
+            }
+            // The first process may have taken the session back.
+            (SessionEndReason::Superseded, _) => self.context.trace.count("session superseded"),
+            (SessionEndReason::Expired, None) => {}
+            (other, _) => self.context.trace.violation(format_args!(
+                "sessions: the session of client {} ended with a wrong reason: {other}",
+                self.id
+            )),
+        }
+    }
+
+    /// Opens a new session. The unknown outcomes of the previous session stay unknown.
+    async fn connect_again(&mut self) {
+        self.pending.clear();
+        loop {
+            match connect(&self.context, self.id, &mut self.random).await {
+                Ok((client, received)) => {
+                    self.client = client;
+                    self.is_continued = false;
+                    self.received = received;
+                    return;
+                }
+                Err(error) => self.event(format_args!("no session: {error}")),
+            }
+        }
+    }
+
+    async fn resolve_outcomes(&mut self) {
+        for (number, request) in std::mem::take(&mut self.pending) {
+            let outcome = self.client.outcome(request).await;
+            self.context.trace.count("unknown outcome requested");
+            if self.record(number, outcome) {
+                return self.connect_again().await;
+            }
+        }
+    }
+}
+
+fn builder(context: &WorkerContext, id: u64, random: &mut ChaCha12Rng) -> ClientBuilder {
+    let endpoints = context.network.known_nodes().into_iter().map(client_endpoint);
+    Client::builder(endpoints)
+        .session_timeout(SESSION_TIMEOUT)
+        .request_timeout(Duration::from_secs(1))
+        .attempt_timeout(Duration::from_secs(1))
+        .call_timeout(Duration::from_secs(8))
+        .connect_timeout(Duration::from_secs(60))
+        .transport(ClientTransport {
+            network: context.network.clone(),
+            trace: context.trace.clone(),
+            client: Party::Client(id),
+        })
+        .randomness(SeededRandomness(random.next_u64()))
+}
+
+async fn connect(
+    context: &WorkerContext,
+    id: u64,
+    random: &mut ChaCha12Rng,
+) -> Result<(Client, ReceivedRequests), ConnectError> {
+    let client = builder(context, id, random).connect().await?;
+    let session = client.session_id().expect("a connected client has a session");
+    context.network.new_session(id);
+    context.invariants.session_opened(id, session);
+    context.trace.event(Party::Client(id), format_args!("has session {session}"));
+    let received = ReceivedRequests::new(id, &context.trace);
+    received.receive_from(&client, generator(random.next_u64(), 1));
+    Ok((client, received))
+}
+
+fn response(applied: &AppliedCommand) -> u64 {
+    let response: Value = serde_json::from_slice(&applied.response).expect("JSON");
+    number(&response)
+}
+
+fn number(value: &Value) -> u64 {
+    value.as_u64().expect("the module answers with a number")
+}
