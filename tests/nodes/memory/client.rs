@@ -1,65 +1,19 @@
-//! Connections of clients in memory.
-
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+//! A client that sends the messages of a test, and receives each answer at once.
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use quorate_gateway::client_socket::{Caller, ClientSocket, ClientSocketEvent, ConnectionId};
+use quorate_gateway::client_socket::{Caller, ClientSocketEvent, ConnectionId};
 use quorate_protocol::v2::{ClientMessage, Outcome, ServerMessage};
 use quorate_protocol::{
     Capabilities, CreationKey, Generation, Nonce, RequestId, SessionId, SessionSecret, v1,
 };
 use tokio::sync::mpsc;
 
-use super::DEADLINE;
-
-/// Frames to a client. `None` closes the connection.
-type Frames = mpsc::UnboundedSender<Option<Bytes>>;
-
-/// The socket of a node.
-#[derive(Debug, Default)]
-pub struct MemoryClientSocket(Mutex<BTreeMap<ConnectionId, Frames>>);
-
-impl ClientSocket for MemoryClientSocket {
-    fn send(&self, id: ConnectionId, frame: Bytes) {
-        if let Some(client) = self.0.lock().unwrap().get(&id) {
-            drop(client.send(Some(frame)));
-        }
-    }
-
-    fn close(&self, id: ConnectionId) {
-        if let Some(client) = self.0.lock().unwrap().remove(&id) {
-            drop(client.send(None));
-        }
-    }
-
-    fn shut_down(&self) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
-}
-
-/// Connects clients to a node.
-pub struct ClientPort {
-    socket: Arc<MemoryClientSocket>,
-    events: mpsc::Sender<ClientSocketEvent>,
-    next: AtomicU64,
-}
+use super::{ClientPort, DEADLINE};
 
 impl ClientPort {
-    pub fn new(socket: Arc<MemoryClientSocket>, events: mpsc::Sender<ClientSocketEvent>) -> Self {
-        Self { socket, events, next: AtomicU64::new(1) }
-    }
-
-    pub async fn connect(&self) -> ClientConnection {
-        self.connect_as(None).await
-    }
-
     pub async fn connect_as(&self, caller: Option<Caller>) -> ClientConnection {
-        let id = ConnectionId::Socket(self.next.fetch_add(1, Ordering::Relaxed));
         let (frames, incoming) = mpsc::unbounded_channel();
-        self.socket.0.lock().unwrap().insert(id, frames);
+        let id = self.accept(move |frame| drop(frames.send(frame)));
         let remote = format!("client-{}", id.number());
         self.events.send(ClientSocketEvent::Connected { id, remote, caller }).await.unwrap();
         ClientConnection { id, incoming, events: self.events.clone() }

@@ -12,7 +12,7 @@ use quorate_protocol::v2::ServerMessage;
 use quorate_raft::types::NodeId;
 use quorate_storage::memory_disk::MemoryDisk;
 
-use super::{ClientConnection, Host, MemoryNetwork, NodeSetup, SessionCredentials, wait_until};
+use super::{ClientConnection, Host, Network, NodeSetup, SessionCredentials, wait_until};
 
 /// Changes the setup of a node before each start.
 type Configure = Box<dyn Fn(NodeId, &mut NodeSetup)>;
@@ -22,7 +22,7 @@ pub const NODES: NodeId = 3;
 pub struct Cluster {
     /// The running nodes.
     pub hosts: BTreeMap<NodeId, Host>,
-    pub network: MemoryNetwork,
+    pub network: Network,
     /// Changes the setup of a node at each start.
     configure: Configure,
 }
@@ -30,7 +30,7 @@ pub struct Cluster {
 impl Cluster {
     /// Returns a cluster in which no node runs.
     pub fn new(configure: impl Fn(NodeId, &mut NodeSetup) + 'static) -> Self {
-        let (hosts, network) = (BTreeMap::new(), MemoryNetwork::default());
+        let (hosts, network) = (BTreeMap::new(), Network::default());
         Self { hosts, network, configure: Box::new(configure) }
     }
 
@@ -68,11 +68,10 @@ impl Cluster {
         disk: MemoryDisk,
         change: impl FnOnce(&mut NodeSetup),
     ) -> Result<(), StartError> {
-        let mut setup = NodeSetup::new(node, NODES, &disk, &self.network);
+        let mut setup = NodeSetup::with_kv(node, NODES, disk, &self.network);
         (self.configure)(node, &mut setup);
         change(&mut setup);
-        let host = setup.start(disk, &self.network).await?;
-        self.hosts.insert(node, host);
+        self.hosts.insert(node, setup.start().await?);
         Ok(())
     }
 

@@ -3,11 +3,14 @@
 #![allow(unreachable_pub, reason = "modules of a test")]
 
 mod client;
+mod client_socket;
 mod cluster;
+pub mod connection;
 mod faults;
 mod network;
-mod start;
+pub mod start;
 pub mod steps;
+mod transport;
 pub mod version_1;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +23,7 @@ use quorate_engine::Engine;
 use quorate_gateway::SessionStatus;
 use quorate_gateway::genesis::Genesis;
 use quorate_node::modules::ModuleLog;
-use quorate_node::{Environment, RaftGroup, Settings, StartError};
+use quorate_node::{RaftGroup, StartError};
 use quorate_protocol::v2::Outcome;
 use quorate_raft::runtime::seed_thread;
 use quorate_raft::types::NodeId;
@@ -29,15 +32,14 @@ use quorate_runtime::metrics::Metrics;
 use quorate_storage::memory_disk::MemoryDisk;
 pub use quorate_tests::kv::{delete, get, notification, set, watch};
 use quorate_tests::tally::Tally;
-use tokio::sync::mpsc;
 
 pub use client::{ClientConnection, SessionCredentials, nonce};
-use client::{ClientPort, MemoryClientSocket};
+pub use client_socket::ClientPort;
 pub use cluster::{Cluster, NODES};
 use faults::FaultyModules;
 pub use faults::ModuleFaults;
-pub use network::MemoryNetwork;
-pub use start::{admin_address, client_endpoint, node_name};
+pub use network::{LinkFaults, Listener, Network, Party};
+pub use start::{NodeSetup, admin_address, client_endpoint, node_name};
 
 pub const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
 
@@ -45,15 +47,9 @@ pub const KV: &[u8] = include_bytes!("../../../modules/prebuilt/kv.wasm");
 const DEADLINE: Duration = Duration::from_secs(600);
 const WALL_US: u64 = 1_700_000_000_000_000;
 
-/// Settings and environment of a node. Tests may change them before the node starts.
-pub struct NodeSetup {
-    pub settings: Settings,
-    pub environment: Environment,
-    clients: ClientPort,
-}
-
 impl NodeSetup {
-    fn new(node: NodeId, nodes: NodeId, disk: &MemoryDisk, network: &MemoryNetwork) -> Self {
+    /// Returns the setup of a node with the module kv, in a cluster with the nodes 1 to `nodes`.
+    fn with_kv(node: NodeId, nodes: NodeId, disk: MemoryDisk, network: &Network) -> Self {
         // Each start needs another seed, because an emptied data directory gets a new random
         // identity.
         static STARTS: AtomicU64 = AtomicU64::new(0);
@@ -61,23 +57,8 @@ impl NodeSetup {
         seed_thread(7);
         let mut settings = start::settings(node, nodes);
         settings.gateway.accepts_version_1 = true;
-        let socket = Arc::new(MemoryClientSocket::default());
-        let (events, received_events) = mpsc::channel(1024);
-        let (engine, module_log) = shared_engine();
-        let environment = Environment {
-            driver,
-            disk: Arc::new(disk.clone()),
-            transport: Arc::new(network.of(node)),
-            client_socket: socket.clone(),
-            client_events: received_events,
-            engine: engine.clone(),
-            modules: engine,
-            genesis: Arc::new(Genesis::new(limits(), KV.to_vec())),
-            metrics: Arc::new(Metrics::new()),
-            apply_status: Arc::default(),
-            module_log,
-        };
-        Self { settings, environment, clients: ClientPort::new(socket, events) }
+        let genesis = Arc::new(Genesis::new(limits(), KV.to_vec()));
+        Self::new(settings, driver, disk, network, shared_engine(), genesis)
     }
 
     /// Makes the modules of this node fail.
@@ -95,24 +76,6 @@ impl NodeSetup {
         self.environment.modules = engine.clone();
         self.environment.engine = engine;
         self.environment.genesis = Arc::new(Genesis::new(limits(), module));
-    }
-
-    async fn start(self, disk: MemoryDisk, network: &MemoryNetwork) -> Result<Host, StartError> {
-        let Self { settings, environment, clients } = self;
-        let address = settings.member.raft.clone();
-        let metrics = Arc::clone(&environment.metrics);
-        let driver = environment.driver.clone();
-        match start::start(settings, environment).await {
-            Ok(group) => {
-                network.serve(&address, group.service(), driver.clone());
-                Ok(Host { group, address, disk, metrics, driver, clients })
-            }
-            Err(error) => {
-                // Closes the files, like the end of a process.
-                driver.switch_off().await;
-                Err(error)
-            }
-        }
     }
 }
 
@@ -154,10 +117,9 @@ impl Host {
         disk: MemoryDisk,
         change: impl FnOnce(&mut NodeSetup),
     ) -> Result<Self, StartError> {
-        let network = MemoryNetwork::default();
-        let mut setup = NodeSetup::new(1, 1, &disk, &network);
+        let mut setup = NodeSetup::with_kv(1, 1, disk, &Network::default());
         change(&mut setup);
-        let host = setup.start(disk, &network).await?;
+        let host = setup.start().await?;
         host.ready().await;
         Ok(host)
     }
@@ -205,7 +167,7 @@ impl Host {
     }
 
     pub async fn connect(&self) -> ClientConnection {
-        self.clients.connect().await
+        self.clients.connect_as(None).await
     }
 
     /// Returns the index of the first entry in the log.

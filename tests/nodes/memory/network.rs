@@ -1,228 +1,377 @@
-//! The network between nodes in memory.
+//! The network in memory. By default, messages take no time, and only the faults of a test disturb them.
+//! [`Network::random`] draws latencies and losses from a seed.
+//!
+//! A cut link loses calls. A connection over a cut link stalls, and breaks if the cut is long. Calls from
+//! and to an isolated node are refused at once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use bytes::Bytes;
-use futures::StreamExt;
-use futures::future::BoxFuture;
-use futures::stream::BoxStream;
-use quorate_raft::network::{Caller, Lane, Link, LinkError, Service, Transport};
-use quorate_raft::rpc::{Envelope, Kind};
-use quorate_raft::types::{Member, NodeId};
+use quorate_http::SimulatedApi;
+use quorate_raft::network::Service;
+use quorate_raft::rpc::Kind;
 use quorate_runtime::drive::Driver;
-use tokio::sync::{oneshot, watch};
+use quorate_storage::log::Vote;
+use rand_chacha::ChaCha12Rng;
+use rand_core::Rng;
+use tokio::sync::watch;
 
-use super::start::raft_address;
+use super::client_socket::ClientPort;
+use super::connection::BreakSignal;
 
-/// The network, as one node sees it. Clones share their state.
-#[derive(Debug, Clone, Default)]
-pub struct MemoryNetwork {
-    /// Running nodes by address.
-    listeners: Arc<Mutex<BTreeMap<String, Listener>>>,
-    isolated: Arc<Mutex<BTreeSet<String>>>,
+/// Time until a node learns that nobody listens at an address.
+const REFUSAL_TIME: Duration = Duration::from_millis(1);
+
+/// A node or a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Party {
+    Node(u64),
+    Client(u64),
+}
+
+impl fmt::Display for Party {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Node(id) => write!(f, "node-{id}"),
+            Self::Client(id) => write!(f, "client-{id}"),
+        }
+    }
+}
+
+/// Clones share the network.
+#[derive(Clone, Default)]
+pub struct Network(Arc<Mutex<State>>);
+
+/// Sees each granted vote, with the id of the voter.
+type VoteCheck = Box<dyn Fn(u64, &Vote) + Send>;
+
+#[derive(Default)]
+struct State {
+    random: Option<ChaCha12Rng>,
+    /// Running nodes by raft address.
+    listeners: BTreeMap<String, Listener>,
+    /// Raft address of each node that has run, also while it does not run.
+    addresses: BTreeMap<u64, String>,
+    connections: Vec<(Party, Party, BreakSignal)>,
+
+    cuts: BTreeSet<(Party, Party)>,
+    link_faults: LinkFaults,
+    /// Nodes that accept messages but never answer.
+    hung: BTreeSet<u64>,
+    isolated: BTreeSet<u64>,
     /// Nodes whose appends are lost.
-    without_appends: Arc<Mutex<BTreeSet<String>>>,
-    /// Answers to appends are delayed from the first of these addresses to the second.
-    delayed: watch::Sender<BTreeSet<[String; 2]>>,
-    lost_calls: Arc<Mutex<Option<Kind>>>,
-    lost_response: Arc<Mutex<Option<Kind>>>,
-    repeated_call: Arc<Mutex<Option<Kind>>>,
-    /// Number of calls of each kind.
-    calls: Arc<Mutex<BTreeMap<u8, u32>>>,
-    /// Address of this node.
-    own: String,
+    without_appends: BTreeSet<u64>,
+    /// Answers to appends are delayed from the first of these nodes to the second.
+    delayed: watch::Sender<BTreeSet<(u64, u64)>>,
+    lost_calls: Option<Kind>,
+    lost_response: Option<Kind>,
+    repeated_call: Option<Kind>,
+
+    /// Number of calls of each kind that have arrived.
+    calls: BTreeMap<u8, u32>,
+    /// Number of calls that transfer snapshots, and sender and receiver of the last one.
+    snapshot_calls: watch::Sender<(u64, u64, u64)>,
+    /// Last node that granted a vote.
+    vote_granted: watch::Sender<u64>,
+    check_vote: Option<VoteCheck>,
 }
 
-type Connection = (Arc<dyn Service>, Driver, watch::Receiver<()>);
-
-#[derive(Debug)]
-struct Listener {
-    service: Arc<dyn Service>,
-    driver: Driver,
-    /// Dropping this breaks all connections to the node.
-    connections: watch::Sender<()>,
+/// Faults of the links between nodes, in a random network.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LinkFaults {
+    /// Share of the messages that are lost. A connection sends a lost message again.
+    pub loss_percent: u32,
+    /// Range of the additional latency of each message.
+    pub delay_ms: (u64, u64),
+    /// Share of the calls that arrive twice.
+    pub duplicate_percent: u32,
+    /// Sender, receiver and bytes per second of a slow link.
+    pub slow: Option<(u64, u64, u64)>,
 }
 
-impl MemoryNetwork {
-    pub fn of(&self, node: NodeId) -> Self {
-        Self { own: raft_address(node), ..self.clone() }
+/// A running node.
+#[derive(Clone)]
+pub struct Listener {
+    pub node: u64,
+    pub driver: Driver,
+    /// Serves calls from other nodes.
+    pub service: Arc<dyn Service>,
+    pub clients: ClientPort,
+    pub http: Option<SimulatedApi>,
+}
+
+impl fmt::Debug for Network {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Network")
+    }
+}
+
+impl Network {
+    pub fn random(random: ChaCha12Rng, check_vote: VoteCheck) -> Self {
+        let state =
+            State { random: Some(random), check_vote: Some(check_vote), ..State::default() };
+        Self(Arc::new(Mutex::new(state)))
     }
 
-    fn service(&self, address: &str) -> Result<Arc<dyn Service>, LinkError> {
-        self.connect(address).map(|(service, ..)| service)
+    /// Returns true if messages take no time.
+    pub(super) fn is_instant(&self) -> bool {
+        self.state().random.is_none()
     }
 
-    /// Returns the service at an address, and the driver of its node. The receiver ends when the
-    /// connection breaks.
-    fn connect(&self, address: &str) -> Result<Connection, LinkError> {
-        let isolated = self.isolated.lock().unwrap();
-        let is_blocked = isolated.contains(address) || isolated.contains(&self.own);
-        let listeners = self.listeners.lock().unwrap();
-        let listener = listeners.get(address).filter(|_| !is_blocked);
-        let listener = listener.ok_or_else(|| LinkError::Unreachable {
-            address: address.to_owned(),
-            reason: "connection refused".to_owned(),
-        })?;
-        let connection = listener.connections.subscribe();
-        Ok((Arc::clone(&listener.service), listener.driver.clone(), connection))
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn connections(&self, address: &str) -> Option<watch::Receiver<()>> {
-        let listeners = self.listeners.lock().unwrap();
-        listeners.get(address).map(|listener| listener.connections.subscribe())
+    /// Adds a running node, which listens at a raft address.
+    pub fn attach(&self, address: &str, listener: Listener) {
+        let mut state = self.state();
+        state.addresses.insert(listener.node, address.to_owned());
+        state.listeners.insert(address.to_owned(), listener);
+    }
+
+    /// Removes the node at an address, and breaks its connections.
+    pub fn remove(&self, address: &str) {
+        let Some(listener) = self.state().listeners.remove(address) else { return };
+        let node = Party::Node(listener.node);
+        self.break_connections(|a, b| a == node || b == node);
+    }
+
+    /// Returns a node if it runs.
+    pub fn node(&self, node: u64) -> Option<Listener> {
+        let state = self.state();
+        state.listeners.get(state.addresses.get(&node)?).cloned()
+    }
+
+    /// Returns the node that accepts calls of the node `from` at an address.
+    pub(super) fn listener(&self, from: u64, address: &str) -> Option<Listener> {
+        let State { listeners, isolated, .. } = &*self.state();
+        let is_open = |to: &&Listener| !isolated.contains(&from) && !isolated.contains(&to.node);
+        listeners.get(address).filter(is_open).cloned()
+    }
+
+    /// Returns the node with this raft address. It may not be running.
+    pub(super) fn node_at(&self, address: &str) -> Option<u64> {
+        let state = self.state();
+        let found = state.addresses.iter().find(|(_, known)| *known == address);
+        found.map(|(node, _)| *node)
+    }
+
+    /// Returns the ids of all nodes that have ever run.
+    pub fn known_nodes(&self) -> Vec<u64> {
+        self.state().addresses.keys().copied().collect()
+    }
+
+    /// Adds a connection. Returns the signal that breaks it.
+    pub(super) fn add_connection(&self, from: Party, to: Party) -> BreakSignal {
+        let (broken, connections) = (BreakSignal::default(), &mut self.state().connections);
+        connections.retain(|(_, _, broken)| broken.is_shared());
+        connections.push((from, to, broken.clone()));
+        broken
+    }
+}
+
+/// Faults.
+impl Network {
+    /// Breaks all connections for which `is_between` returns true.
+    pub fn break_connections(&self, is_between: impl Fn(Party, Party) -> bool) {
+        for (a, b, broken) in &self.state().connections {
+            if is_between(*a, *b) {
+                broken.set();
+            }
+        }
+    }
+
+    /// Cuts a link in one direction.
+    pub fn cut(&self, from: Party, to: Party) {
+        self.state().cuts.insert((from, to));
+    }
+
+    /// Restores a link in one direction.
+    pub fn restore(&self, from: Party, to: Party) {
+        self.state().cuts.remove(&(from, to));
+    }
+
+    /// Removes the faults of links and nodes. Those of a kind of call stay.
+    pub fn heal(&self) {
+        let mut state = self.state();
+        state.cuts.clear();
+        state.hung.clear();
+        state.isolated.clear();
+        state.without_appends.clear();
+        state.link_faults = LinkFaults::default();
+    }
+
+    pub fn set_link_faults(&self, faults: LinkFaults) {
+        self.state().link_faults = faults;
+    }
+
+    /// Makes a node accept calls and connections without answering.
+    pub fn hang(&self, node: u64) {
+        self.state().hung.insert(node);
     }
 
     /// Separates a node from all others.
-    pub fn isolate(&self, node: NodeId) {
-        self.isolated.lock().unwrap().insert(raft_address(node));
+    pub fn isolate(&self, node: u64) {
+        self.state().isolated.insert(node);
     }
 
     /// Loses all appends and heartbeats from a node.
-    pub fn lose_appends(&self, node: NodeId) {
-        self.without_appends.lock().unwrap().insert(raft_address(node));
-    }
-
-    fn loses_appends(&self) -> bool {
-        self.without_appends.lock().unwrap().contains(&self.own)
+    pub fn lose_appends(&self, node: u64) {
+        self.state().without_appends.insert(node);
     }
 
     /// Delays the answers of a node to appends, until [`Self::deliver_answers`].
-    pub fn delay_answers(&self, from: NodeId, to: NodeId) {
-        self.delayed.send_if_modified(|delayed| delayed.insert([from, to].map(raft_address)));
+    pub fn delay_answers(&self, from: u64, to: u64) {
+        self.state().delayed.send_if_modified(|delayed| delayed.insert((from, to)));
     }
 
     /// Delivers the delayed answers of a node, even if the leader is isolated by now.
-    pub fn deliver_answers(&self, from: NodeId, to: NodeId) {
-        self.delayed.send_if_modified(|delayed| delayed.remove(&[from, to].map(raft_address)));
+    pub fn deliver_answers(&self, from: u64, to: u64) {
+        self.state().delayed.send_if_modified(|delayed| delayed.remove(&(from, to)));
     }
 
     /// Loses all calls of this kind, until it is called with `None`.
     pub fn lose_calls(&self, kind: Option<Kind>) {
-        *self.lost_calls.lock().unwrap() = kind;
+        self.state().lost_calls = kind;
     }
 
     /// Loses the next response to a call of this kind.
     pub fn lose_response(&self, kind: Kind) {
-        *self.lost_response.lock().unwrap() = Some(kind);
+        self.state().lost_response = Some(kind);
     }
 
     /// Delivers the next call of this kind twice. TCP does so if a connection breaks before the
     /// response.
     pub fn repeat_call(&self, kind: Kind) {
-        *self.repeated_call.lock().unwrap() = Some(kind);
+        self.state().repeated_call = Some(kind);
     }
+}
 
+/// Observations.
+impl Network {
     /// Returns the number of calls of this kind that have arrived.
     pub fn calls(&self, kind: Kind) -> u32 {
-        self.calls.lock().unwrap().get(&(kind as u8)).copied().unwrap_or(0)
+        self.state().calls.get(&(kind as u8)).copied().unwrap_or(0)
     }
 
-    /// Connects isolated nodes again, and delivers appends.
-    pub fn heal(&self) {
-        self.isolated.lock().unwrap().clear();
-        self.without_appends.lock().unwrap().clear();
+    pub(super) fn count_call(&self, kind: Kind) {
+        *self.state().calls.entry(kind as u8).or_default() += 1;
     }
 
-    pub fn serve(&self, address: &str, service: Arc<dyn Service>, driver: Driver) {
-        let listener = Listener { service, driver, connections: watch::Sender::new(()) };
-        self.listeners.lock().unwrap().insert(address.to_owned(), listener);
+    /// Counts a call that transfers a snapshot.
+    pub(super) fn count_snapshot_call(&self, from: u64, to: u64) {
+        let calls = &self.state().snapshot_calls;
+        calls.send_modify(|(count, last_from, last_to)| {
+            *count += 1;
+            (*last_from, *last_to) = (from, to);
+        });
     }
 
-    /// Removes a node that ends, and breaks its connections.
-    pub fn remove(&self, address: &str) {
-        self.listeners.lock().unwrap().remove(address);
+    /// Checks a granted vote, and tells the receivers of [`Self::votes_granted`].
+    pub(super) fn vote_granted(&self, by: u64, vote: &Vote) {
+        let state = self.state();
+        state.check_vote.iter().for_each(|check| check(by, vote));
+        state.vote_granted.send_replace(by);
     }
-}
 
-impl Transport for MemoryNetwork {
-    fn link(&self, _node: NodeId, member: &Member) -> Arc<dyn Link> {
-        Arc::new(MemoryLink { network: self.clone(), address: member.raft.clone() })
+    /// Returns the last node that granted a vote, with notifications.
+    pub fn votes_granted(&self) -> watch::Receiver<u64> {
+        self.state().vote_granted.subscribe()
     }
-}
 
-#[derive(Debug, Clone)]
-struct MemoryLink {
-    network: MemoryNetwork,
-    address: String,
-}
-
-impl MemoryLink {
-    fn broken(&self, reason: String) -> LinkError {
-        let address = self.address.clone();
-        LinkError::Broken { address, reason }
+    /// Returns the number of calls that transfer snapshots, and sender and receiver of the last
+    /// one, with notifications.
+    pub fn snapshot_calls(&self) -> watch::Receiver<(u64, u64, u64)> {
+        self.state().snapshot_calls.subscribe()
     }
 }
 
-impl Link for MemoryLink {
-    fn call(&self, _lane: Lane, frame: Bytes) -> BoxFuture<'static, Result<Bytes, LinkError>> {
-        let link = self.clone();
-        Box::pin(async move {
-            let kind = Envelope::decode(&frame).unwrap().0.kind;
-            let network = &link.network;
-            let is_lost_append = kind == Kind::Append && network.loses_appends();
-            if is_lost_append || *network.lost_calls.lock().unwrap() == Some(kind) {
-                return Err(link.broken("lost".to_owned()));
+/// The way of a message.
+impl Network {
+    /// Draws a latency: 1 to 5 ms, and 20 to 200 ms for one message in a hundred. [`LinkFaults`] add to it.
+    pub(super) fn latency(&self, from: Party, to: Party, bytes: usize) -> Duration {
+        let State { random: Some(random), link_faults, .. } = &mut *self.state() else {
+            return Duration::ZERO;
+        };
+        let draw = u64::from(random.next_u32());
+        let mut ms =
+            if draw.is_multiple_of(100) { 20 + draw / 100 % 180 } else { 1 + draw / 100 % 5 };
+        if let (Party::Node(from), Party::Node(to)) = (from, to) {
+            let (at_least, at_most) = link_faults.delay_ms;
+            ms += at_least;
+            if at_most > at_least {
+                ms += random.next_u64() % (at_most - at_least);
             }
-            let service = network.service(&link.address)?;
-            *network.calls.lock().unwrap().entry(kind as u8).or_default() += 1;
-            if network.repeated_call.lock().unwrap().take_if(|repeated| *repeated == kind).is_some()
-            {
-                let _lost = Arc::clone(&service).call(Caller::Unproven, frame.clone()).await;
-            }
-            let response = service.call(Caller::Unproven, frame).await;
-            // The node may be isolated or gone by now.
-            network.service(&link.address)?;
-            if network.lost_response.lock().unwrap().take_if(|lost| *lost == kind).is_some() {
-                return Err(link.broken("lost".to_owned()));
-            }
-            response.map_err(|refused| link.broken(refused.reason))
-        })
+            let slow = link_faults.slow.filter(|slow| (slow.0, slow.1) == (from, to));
+            ms += slow.map_or(0, |(_, _, bytes_per_second)| bytes as u64 * 1000 / bytes_per_second);
+        }
+        Duration::from_millis(ms)
     }
 
-    fn stream(
-        &self,
-        frames: BoxStream<'static, Bytes>,
-    ) -> BoxFuture<'static, Result<BoxStream<'static, Result<Bytes, LinkError>>, LinkError>> {
-        let link = self.clone();
-        Box::pin(async move {
-            if link.network.loses_appends() {
-                return Err(link.broken("lost".to_owned()));
-            }
-            let sender = link.clone();
-            let frames = frames.take_while(move |_| {
-                let is_lost = sender.network.loses_appends();
-                std::future::ready(!is_lost && sender.network.service(&sender.address).is_ok())
-            });
-            let frames = frames.take_until(ended(link.network.connections(&link.network.own)));
-            let (service, driver, connection) = link.network.connect(&link.address)?;
-            let (result, opened) = oneshot::channel();
-            // What the service starts belongs to its node.
-            driver.task(async move {
-                drop(result.send(service.stream(Caller::Unproven, frames.boxed()).await));
-            });
-            let opened = opened.await.map_err(|_| link.broken("the node has ended".to_owned()))?;
-            let responses = opened.map_err(|refused| link.broken(refused.reason))?;
-            let responses = responses.then(move |response| {
-                let link = link.clone();
-                async move {
-                    link.network.service(&link.address)?;
-                    let route = [link.address.clone(), link.network.own.clone()];
-                    let mut delayed = link.network.delayed.subscribe();
-                    delayed.wait_for(|delayed| !delayed.contains(&route)).await.unwrap();
-                    response.map_err(|refused| link.broken(refused.reason))
-                }
-            });
-            Ok(responses.take_until(ended(Some(connection))).boxed())
-        })
+    /// Returns true with this probability.
+    fn draw(&self, percent: u32) -> bool {
+        let is_drawn = |random: &mut ChaCha12Rng| random.next_u32() % 100 < percent;
+        percent > 0 && self.state().random.as_mut().is_some_and(is_drawn)
     }
-}
 
-/// Waits until a node has ended, which breaks its connections.
-async fn ended(connections: Option<watch::Receiver<()>>) {
-    match connections {
-        // Nothing is sent. This returns an error at the end.
-        Some(mut connections) => drop(connections.changed().await),
-        None => std::future::pending().await,
+    pub(super) fn is_lost(&self, from: Party, to: Party) -> bool {
+        let percent = self.state().link_faults.loss_percent;
+        matches!((from, to), (Party::Node(_), Party::Node(_))) && self.draw(percent)
+    }
+
+    /// Returns true if a call arrives twice at the same time.
+    pub(super) fn is_duplicated(&self) -> bool {
+        let percent = self.state().link_faults.duplicate_percent;
+        self.draw(percent)
+    }
+
+    pub(super) fn is_cut(&self, from: Party, to: Party) -> bool {
+        let state = self.state();
+        let hangs = matches!(to, Party::Node(node) if state.hung.contains(&node));
+        hangs || state.cuts.contains(&(from, to))
+    }
+
+    pub(super) fn loses_call(&self, from: u64, kind: Kind) -> bool {
+        let state = self.state();
+        let is_append = matches!(kind, Kind::Append | Kind::AppendStream);
+        state.lost_calls == Some(kind) || is_append && state.without_appends.contains(&from)
+    }
+
+    pub(super) fn repeats_call(&self, kind: Kind) -> bool {
+        self.state().repeated_call.take_if(|repeated| *repeated == kind).is_some()
+    }
+
+    pub(super) fn loses_response(&self, kind: Kind) -> bool {
+        self.state().lost_response.take_if(|lost| *lost == kind).is_some()
+    }
+
+    /// Waits while the answers of a node to appends are delayed.
+    pub(super) async fn wait_for_answers(&self, from: u64, to: u64) {
+        let mut delayed = self.state().delayed.subscribe();
+        delayed.wait_for(|delayed| !delayed.contains(&(from, to))).await.unwrap();
+    }
+
+    /// Waits until a message of this many bytes is delivered. Never returns if the message is lost.
+    pub async fn deliver(&self, from: Party, to: Party, bytes: usize) {
+        self.wait(self.latency(from, to, bytes)).await;
+        if self.is_cut(from, to) || self.is_lost(from, to) {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Like [`Self::deliver`], from a node to a raft address.
+    pub(super) async fn deliver_at(&self, from: u64, address: &str, bytes: usize) {
+        match self.node_at(address) {
+            Some(to) => self.deliver(Party::Node(from), Party::Node(to), bytes).await,
+            None => self.wait(REFUSAL_TIME).await,
+        }
+    }
+
+    async fn wait(&self, time: Duration) {
+        if !self.is_instant() {
+            tokio::time::sleep(time).await;
+        }
     }
 }

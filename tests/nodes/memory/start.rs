@@ -1,11 +1,21 @@
-//! Settings and start of a node in memory. The simulation uses this file too.
+//! Settings and start of a node in memory.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_engine::Engine;
 use quorate_gateway as gateway;
+use quorate_gateway::genesis::Genesis;
+use quorate_node::modules::ModuleLog;
 use quorate_node::{Environment, RaftGroup, Settings, StartError, Timing, Tuning};
 use quorate_raft::types::{Member, NodeId};
-use tokio::sync::oneshot;
+use quorate_runtime::drive::Driver;
+use quorate_runtime::metrics::Metrics;
+use quorate_storage::memory_disk::MemoryDisk;
+use tokio::sync::{mpsc, oneshot};
+
+use super::transport::MemoryTransport;
+use super::{ClientPort, Host, Listener, Network};
 
 pub fn raft_address(node: NodeId) -> String {
     format!("10.0.0.{node}:7100")
@@ -50,13 +60,75 @@ pub fn settings(node: NodeId, nodes: NodeId) -> Settings {
     }
 }
 
-/// Starts a node in a task of its driver. So the driver can also switch off everything that the
-/// start begins.
-pub async fn start(settings: Settings, environment: Environment) -> Result<RaftGroup, StartError> {
-    let (result, started) = oneshot::channel();
-    environment.driver.clone().task(async move {
-        // The receiver may have been dropped.
-        let _ = result.send(RaftGroup::start(settings, environment).await);
-    });
-    started.await.expect("the start of a node does not panic")
+/// Settings and environment of a node. Tests may change them before the node starts.
+pub struct NodeSetup {
+    pub settings: Settings,
+    pub environment: Environment,
+    disk: MemoryDisk,
+    network: Network,
+    clients: ClientPort,
+}
+
+impl NodeSetup {
+    pub fn new(
+        settings: Settings,
+        driver: Driver,
+        disk: MemoryDisk,
+        network: &Network,
+        (engine, module_log): (Arc<Engine>, ModuleLog),
+        genesis: Arc<Genesis>,
+    ) -> Self {
+        let (events, client_events) = mpsc::channel(1024);
+        let clients = ClientPort { socket: Arc::default(), events };
+        let environment = Environment {
+            driver,
+            disk: Arc::new(disk.clone()),
+            transport: Arc::new(MemoryTransport { network: network.clone(), node: settings.node }),
+            client_socket: clients.socket.clone(),
+            client_events,
+            engine: engine.clone(),
+            modules: engine,
+            genesis,
+            metrics: Arc::new(Metrics::new()),
+            apply_status: Arc::default(),
+            module_log,
+        };
+        Self { settings, environment, disk, network: network.clone(), clients }
+    }
+
+    /// Starts the node, and adds it to the network.
+    pub async fn start(self) -> Result<Host, StartError> {
+        let Self { settings, environment, disk, network, clients } = self;
+        let address = settings.member.raft.clone();
+        let (metrics, driver) = (Arc::clone(&environment.metrics), environment.driver.clone());
+        // In a task, so that the driver can also switch off everything that the start begins.
+        let (result, started) = oneshot::channel();
+        driver
+            .task(async move { drop(result.send(RaftGroup::start(settings, environment).await)) });
+        match started.await.expect("the start of a node does not panic") {
+            Ok(group) => {
+                let host = Host { group, address, disk, metrics, driver, clients };
+                network.attach(&host.address, host.listener());
+                Ok(host)
+            }
+            Err(error) => {
+                // Closes the files, like the end of a process.
+                driver.switch_off().await;
+                Err(error)
+            }
+        }
+    }
+}
+
+impl Host {
+    /// Returns this node as the network sees it, without an HTTP API.
+    pub fn listener(&self) -> Listener {
+        Listener {
+            node: self.group.local_node().name().node,
+            driver: self.driver.clone(),
+            service: self.group.service(),
+            clients: self.clients.clone(),
+            http: None,
+        }
+    }
 }

@@ -1,85 +1,19 @@
-//! Connections between clients and nodes over the simulated network.
+//! Connections between clients and nodes over the random network. The HTTP API of a node is a client, too.
 
-use std::collections::BTreeMap;
-use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
+use futures::{StreamExt as _, stream};
 use quorate_client::protocol::v2::{ClientMessage, ServerMessage};
 use quorate_client::{NodeConnection, Transport, TransportError};
-use quorate_gateway::client_socket::{ClientSocket, ClientSocketEvent, ConnectionId};
+use quorate_gateway::client_socket::{ClientSocketEvent, ConnectionId};
 use quorate_runtime::drive::spawn;
 use tokio::sync::mpsc;
 
-use crate::simulation::memory_node::client_endpoint;
-use crate::simulation::network::{BreakSignal, Network, NodeEnd, Packet, PipeReceiver, PipeSender};
+use crate::memory::connection::{BreakSignal, Packet, PipeReceiver};
+use crate::memory::{ClientPort, Listener, Network, client_endpoint};
 use crate::simulation::trace::{Party, Trace};
-
-/// Connections of clients to a node, with their other ends. The HTTP API of a node is a client, too.
-pub type Clients = Arc<Mutex<BTreeMap<ConnectionId, (Party, PipeSender)>>>;
-
-/// The client socket of one node.
-pub struct SimulatedClientSocket {
-    pub network: Network,
-    pub trace: Trace,
-    pub clients: Clients,
-}
-
-impl fmt::Debug for SimulatedClientSocket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SimulatedClientSocket")
-    }
-}
-
-impl ClientSocket for SimulatedClientSocket {
-    fn send(&self, id: ConnectionId, frame: Bytes) {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        let (client, pipe) = match clients.get_mut(&id) {
-            Some((Party::Client(client), pipe)) => (client, pipe),
-            Some((Party::Node(_), pipe)) => return pipe.send(Packet::Frame(frame)),
-            None => return,
-        };
-        let message = ServerMessage::decode(&frame);
-        if let Ok(
-            ServerMessage::SessionContinued { .. }
-            | ServerMessage::SessionRejected { .. }
-            | ServerMessage::SessionClosed { .. },
-        ) = &message
-        {
-            self.trace.event(Party::Client(*client), format_args!("receives {message:?}"));
-        }
-        match &message {
-            Ok(ServerMessage::SessionContinued { .. }) => self.trace.count("session continued"),
-            Ok(ServerMessage::ServerRequest { request, .. }) => {
-                self.network.count_server_request(*client, request.0);
-            }
-            _ => {}
-        }
-        // A leader answers keep-alives at once, and only after a quorum has confirmed the leader.
-        if let Ok(ServerMessage::KeepAliveResponse { .. }) = message {
-            self.network.keep_alive_answered(*client);
-        }
-        pipe.send(Packet::Frame(frame));
-    }
-
-    fn close(&self, id: ConnectionId) {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, mut pipe)) = clients.remove(&id) {
-            pipe.send(Packet::End);
-        }
-    }
-
-    fn shut_down(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async {
-            let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-            for (_, mut pipe) in std::mem::take(&mut *clients).into_values() {
-                pipe.send(Packet::End);
-            }
-        })
-    }
-}
 
 /// The network connections of one client.
 #[derive(Debug, Clone)]
@@ -108,62 +42,68 @@ impl Transport for ClientTransport {
             this.network.deliver(near, far, 0).await;
             let target = this.network.node(node).ok_or_else(refused)?;
             this.trace.event(near, format_args!("is connected to {far}"));
-            Ok(open(&this.network, near, far, target))
+            Ok(this.open(target))
         })
     }
 }
 
-fn open(network: &Network, near: Party, far: Party, target: NodeEnd) -> NodeConnection {
-    let connection = network.connect(near, far);
-    let id = network.new_connection_id();
-    let (to_client, from_client) = connection.far;
-    target.clients.lock().unwrap_or_else(PoisonError::into_inner).insert(id, (near, to_client));
-    let driver = target.driver.clone();
-    driver.task(serve(target, id, network.clone(), near, from_client));
+impl ClientTransport {
+    fn open(self, target: Listener) -> NodeConnection {
+        let connection = self.network.connect(self.client, Party::Node(target.node));
+        let (mut to_client, from_client) = connection.far;
+        let this = self.clone();
+        let id = target.clients.accept(move |frame| {
+            frame.iter().for_each(|frame| this.record_answer(frame));
+            to_client.send(frame.map_or(Packet::End, Packet::Frame));
+        });
+        target.driver.task(self.serve(target.clients, id, from_client));
 
-    let (outgoing, frames) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
-    let (answers, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
-    let (to_node, from_node) = connection.near;
-    // If the client is a node, these tasks end and pause with it.
-    spawn(send(frames, to_node, connection.broken.clone()));
-    spawn(receive(from_node, answers, connection.broken));
-    NodeConnection { outgoing, incoming }
-}
-
-/// Passes the messages of a connection to the gateway of the node.
-async fn serve(
-    node: NodeEnd,
-    id: ConnectionId,
-    network: Network,
-    client: Party,
-    mut frames: PipeReceiver,
-) {
-    let remote = client.to_string();
-    // The gateway ends only with the node, which ends this task too.
-    let _ = node.events.send(ClientSocketEvent::Connected { id, remote, caller: None }).await;
-    while let Some(Packet::Frame(frame)) = frames.receive().await {
-        if let Party::Client(client) = client
-            && let Ok(ClientMessage::Command { request, .. }) = ClientMessage::decode(&frame)
-        {
-            network.count_command(client, request.0);
-        }
-        let _ = node.events.send(ClientSocketEvent::Message { id, frame }).await;
+        let (outgoing, mut frames) = mpsc::channel::<Vec<u8>>(NodeConnection::FRAMES_QUEUED_MAX);
+        let (answers, incoming) = mpsc::channel(NodeConnection::FRAMES_QUEUED_MAX);
+        let (to_node, from_node) = connection.near;
+        let frames = stream::poll_fn(move |context| frames.poll_recv(context));
+        // If the client is a node, these tasks end and pause with it.
+        spawn(to_node.send_all(frames.map(|frame| Packet::Frame(frame.into()))));
+        spawn(receive(from_node, answers, connection.broken));
+        NodeConnection { outgoing, incoming }
     }
-    node.clients.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
-    let _ = node.events.send(ClientSocketEvent::Disconnected { id }).await;
-}
 
-async fn send(mut frames: mpsc::Receiver<Vec<u8>>, mut pipe: PipeSender, broken: BreakSignal) {
-    let send = async {
-        while let Some(frame) = frames.recv().await {
-            pipe.send(Packet::Frame(frame.into()));
+    fn record_answer(&self, frame: &[u8]) {
+        let (Party::Client(client), Ok(message)) = (self.client, ServerMessage::decode(frame))
+        else {
+            return;
+        };
+        let event = || self.trace.event(self.client, format_args!("receives {message:?}"));
+        match &message {
+            ServerMessage::SessionContinued { .. } => {
+                event();
+                self.trace.count("session continued");
+            }
+            ServerMessage::SessionRejected { .. } | ServerMessage::SessionClosed { .. } => event(),
+            ServerMessage::ServerRequest { request, .. } => {
+                self.trace.count_repeated(client, "request to a client sent again", request.0);
+            }
+            // A leader answers keep-alives at once, and only after a quorum has confirmed the leader.
+            ServerMessage::KeepAliveResponse { .. } => self.trace.keep_alive_answered(client),
+            _ => {}
         }
-        pipe.send(Packet::End);
-    };
-    tokio::select! {
-        biased;
-        () = broken.wait() => {}
-        () = send => {}
+    }
+
+    /// Passes the messages of a connection to the gateway of the node.
+    async fn serve(self, port: ClientPort, id: ConnectionId, mut frames: PipeReceiver) {
+        let remote = self.client.to_string();
+        // The gateway ends only with the node, which ends this task too.
+        let _ = port.events.send(ClientSocketEvent::Connected { id, remote, caller: None }).await;
+        while let Some(Packet::Frame(frame)) = frames.receive().await {
+            if let Party::Client(client) = self.client
+                && let Ok(ClientMessage::Command { request, .. }) = ClientMessage::decode(&frame)
+            {
+                self.trace.count_repeated(client, "command sent again", request.0);
+            }
+            let _ = port.events.send(ClientSocketEvent::Message { id, frame }).await;
+        }
+        port.forget(id);
+        let _ = port.events.send(ClientSocketEvent::Disconnected { id }).await;
     }
 }
 

@@ -9,33 +9,29 @@ use quorate_core::limits::Limits;
 use quorate_core::query;
 use quorate_core::records::MembershipPlan;
 use quorate_engine::Engine;
-use quorate_gateway::client_socket::ClientSocketEvent;
 use quorate_gateway::genesis::Genesis;
 use quorate_node::Members;
 use quorate_node::admin::HttpError;
 use quorate_node::config::JoinToken;
 use quorate_node::modules::ModuleLog;
-use quorate_node::{Environment, RaftGroup, Settings, StartError, Tuning};
+use quorate_node::{RaftGroup, Settings, StartError, Tuning};
 use quorate_raft::membership::Membership;
 use quorate_raft::runtime::seed_thread;
 use quorate_runtime::drive::Driver;
-use quorate_runtime::metrics::Metrics;
 use quorate_storage::log;
 use quorate_storage::memory_disk::{Fault, MemoryDisk};
 use quorate_storage::state;
 use rand_chacha::ChaCha12Rng;
 use rand_core::Rng;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
-use crate::simulation::client_socket::{Clients, SimulatedClientSocket};
+use crate::memory::start::{self, raft_address};
+use crate::memory::{Host, Listener, Network, NodeSetup};
 use crate::simulation::deployments::{Deployments, PROBE, SharedCodeCache};
 use crate::simulation::http::NodeApi;
 use crate::simulation::invariants::Invariants;
-use crate::simulation::memory_node::{self, raft_address};
-use crate::simulation::network::{Network, NodeEnd};
 use crate::simulation::randomness::generator;
 use crate::simulation::trace::{Party, Trace};
-use crate::simulation::transport::SimulatedTransport;
 
 /// 2026-01-01T00:00:00Z.
 const WALL_START_US: u64 = 1_767_225_600_000_000;
@@ -106,11 +102,17 @@ impl Node {
             running: None,
         }
     }
+
+    fn shift_wall_clock(&mut self, by_us: i64) {
+        self.wall_offset_us += by_us;
+        if let Some(running) = &self.running {
+            running.host.driver.shift_wall_clock(by_us);
+        }
+    }
 }
 
 struct Running {
-    driver: Driver,
-    group: RaftGroup,
+    host: Host,
     http: NodeApi,
 }
 
@@ -170,31 +172,27 @@ impl Cluster {
             return;
         };
         let name = Party::Node(id);
-        let (disk, raft) = (node.disk.clone(), node.raft.clone());
-        let (driver, clients, events, started) = self.start_on(id, disk, time_max).await;
-        let group = match started {
-            Some(Ok(group)) => group,
+        let (driver, started) = self.start_on(id, node.disk.clone(), time_max).await;
+        let host = match started {
+            Some(Ok(host)) => host,
             failed => {
                 self.nodes[&id].disk.lose_power(&mut |_| 1);
                 driver.switch_off().await;
                 return self.not_started(id, failed.and_then(Result::err));
             }
         };
-        self.trace.event(name, format_args!("started at {raft}"));
-        self.invariants.watch(id, &driver, &group);
-        let http = NodeApi::start(id, &driver, &group, &self.network, &self.trace);
-        let service = group.service();
-        let end = NodeEnd { driver: driver.clone(), service, events, clients, http: http.api() };
-        self.network.attach(id, raft, end);
+        self.trace.event(name, format_args!("started at {}", host.address));
+        self.invariants.watch(id, &driver, &host.group);
+        let http = NodeApi::start(id, &driver, &host.group, &self.network, &self.trace);
+        self.network.attach(&host.address, Listener { http: Some(http.api()), ..host.listener() });
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
-        node.running = Some(Running { driver, group, http });
+        node.running = Some(Running { host, http });
     }
 
     /// Starts all nodes that do not run, or have failed.
     pub async fn start_all(&mut self) {
         for id in self.ids() {
-            let has_failed = |group: &RaftGroup| group.failure().get().is_some();
-            if self.group(id).is_some_and(has_failed) {
+            if self.host(id).is_some_and(Host::has_failed) {
                 self.kill(id).await;
             }
             if !self.is_running(id) {
@@ -236,7 +234,7 @@ impl Cluster {
         }
         self.trace.event(name, "starts as a copy");
         let disk = self.nodes[&id].disk.copy();
-        let (driver, _, _, started) = self.start_on(id, disk, START_TIME).await;
+        let (driver, started) = self.start_on(id, disk, START_TIME).await;
         match &started {
             Some(Err(StartError::RunsElsewhere { node, .. })) if *node == id => {}
             Some(Err(StartError::Removed)) => {}
@@ -250,7 +248,7 @@ impl Cluster {
     }
 
     fn settings(&self, id: u64) -> Settings {
-        let mut settings = memory_node::settings(id, 0);
+        let mut settings = start::settings(id, 0);
         settings.peers = self.nodes.iter().map(|(id, node)| (*id, node.raft.clone())).collect();
         settings.member.raft.clone_from(&settings.peers[&id]);
         settings.join.clone_from(&self.nodes[&id].join);
@@ -267,40 +265,16 @@ impl Cluster {
         id: u64,
         disk: MemoryDisk,
         time_max: Duration,
-    ) -> (Driver, Clients, mpsc::Sender<ClientSocketEvent>, Option<Result<RaftGroup, StartError>>)
-    {
+    ) -> (Driver, Option<Result<Host, StartError>>) {
         let elapsed = self.begin.elapsed().as_micros() as u64;
         let driver = Driver::simulation(self.random.next_u64(), WALL_START_US + elapsed);
         driver.shift_wall_clock(self.nodes[&id].wall_offset_us);
-        let clients = Clients::default();
-        let (events, received_events) = mpsc::channel(1024);
         let engine = Engine::new(quorate_engine::Config::default()).expect("an engine");
         let engine = Arc::new(engine.with_cache(self.code_cache.clone()));
-        let environment = Environment {
-            driver: driver.clone(),
-            disk: Arc::new(disk),
-            transport: Arc::new(SimulatedTransport {
-                network: self.network.clone(),
-                invariants: self.invariants.clone(),
-                node: id,
-                driver: driver.clone(),
-            }),
-            client_socket: Arc::new(SimulatedClientSocket {
-                network: self.network.clone(),
-                trace: self.trace.clone(),
-                clients: clients.clone(),
-            }),
-            client_events: received_events,
-            modules: engine.clone(),
-            engine,
-            genesis: self.genesis.clone(),
-            metrics: Arc::new(Metrics::new()),
-            apply_status: Arc::default(),
-            module_log: ModuleLog::new(driver.clone()),
-        };
-        let starting = memory_node::start(self.settings(id), environment);
-        let started = tokio::time::timeout(time_max, starting).await;
-        (driver, clients, events, started.ok())
+        let (settings, genesis) = (self.settings(id), self.genesis.clone());
+        let engine = (engine, ModuleLog::new(driver.clone()));
+        let setup = NodeSetup::new(settings, driver.clone(), disk, &self.network, engine, genesis);
+        (driver, tokio::time::timeout(time_max, setup.start()).await.ok())
     }
 
     /// Ends a node like `kill -9`. The disk keeps all writes, synced or not.
@@ -327,38 +301,34 @@ impl Cluster {
 
     /// Slows the disks of all running nodes down, until the nodes end.
     pub fn slow_disks(&self, sync_max: Duration) {
-        for node in self.nodes.values() {
-            if let Some(running) = &node.running {
-                running.driver.slow_disk(Duration::ZERO..=sync_max);
-            }
+        for (_, host) in self.hosts() {
+            host.driver.slow_disk(Duration::ZERO..=sync_max);
         }
     }
 
     async fn end(&mut self, id: u64, event: &str, choose: &mut dyn FnMut(usize) -> usize) {
-        let Some(running) = self.take_running(id) else {
+        let Some(Running { host, http: _http }) = self.take_running(id) else {
             return;
         };
         self.trace.event(Party::Node(id), event);
-        let end = running.group.log().bounds().end;
-        self.log_ends.insert(id, end);
+        self.log_ends.insert(id, host.group.log().bounds().end);
         // The node cannot write to its disk any more.
-        self.nodes[&id].disk.lose_power(choose);
-        self.network.detach(id);
-        running.driver.switch_off().await;
-        drop(running.group);
+        host.disk.lose_power(choose);
+        self.network.remove(&host.address);
+        host.switch_off().await;
         self.invariants.node_ended(id);
     }
 
     /// Stops a node like SIGTERM.
     pub async fn stop(&mut self, id: u64) {
-        let Some(running) = self.take_running(id) else {
+        let Some(Running { host, http }) = self.take_running(id) else {
             return;
         };
         let name = Party::Node(id);
         self.trace.event(name, "is stopping");
         let (stopped, stop) = oneshot::channel();
-        let (group, http) = (running.group, running.http);
-        running.driver.task(async move {
+        let group = host.group;
+        host.driver.task(async move {
             group.transfer_leadership(TRANSFER_TIME).await;
             http.stop().await;
             // The receiver still waits.
@@ -371,8 +341,8 @@ impl Cluster {
             Ok(Err(fault)) => self.trace.violation(format_args!("{name} fails to stop: {fault}")),
             Err(_) => self.trace.violation(format_args!("{name} panics during its stop")),
         }
-        self.network.detach(id);
-        running.driver.switch_off().await;
+        self.network.remove(&host.address);
+        host.driver.switch_off().await;
         self.invariants.node_ended(id);
     }
 
@@ -385,27 +355,25 @@ impl Cluster {
 
     /// Pauses a node like SIGSTOP.
     pub fn pause(&self, id: u64) {
-        if let Some(running) = self.get_running(id) {
+        if let Some(host) = self.host(id) {
             self.trace.event(Party::Node(id), "is paused");
             self.invariants.node_paused(id);
-            running.driver.pause();
+            host.driver.pause();
         }
     }
 
     /// Resumes all paused nodes.
     pub fn resume(&self) {
-        for (id, node) in &self.nodes {
-            if let Some(running) = &node.running {
-                self.invariants.node_resumed(*id);
-                running.driver.resume();
-            }
+        for (id, host) in self.hosts() {
+            self.invariants.node_resumed(id);
+            host.driver.resume();
         }
     }
 
     /// Slows the apply thread of a node down, until the node ends. Zero disables this.
     pub fn slow_apply(&self, id: u64, apply_max: Duration) {
-        if let Some(running) = self.get_running(id) {
-            running.driver.slow_apply(apply_max);
+        if let Some(host) = self.host(id) {
+            host.driver.slow_apply(apply_max);
         }
     }
 
@@ -413,10 +381,7 @@ impl Cluster {
     pub fn drift(&mut self, elapsed: Duration) {
         for node in self.nodes.values_mut() {
             let by_us = elapsed.as_micros() as i64 * node.drift_ppm / 1_000_000;
-            node.wall_offset_us += by_us;
-            if let Some(running) = &node.running {
-                running.driver.shift_wall_clock(by_us);
-            }
+            node.shift_wall_clock(by_us);
         }
         self.update_good_clocks();
     }
@@ -434,11 +399,11 @@ impl Cluster {
         let Some(id) = self.leader() else {
             return;
         };
-        if let Some(running) = self.get_running(id) {
-            let library = running.group.modules().clone();
+        if let Some(host) = self.host(id) {
+            let library = host.group.modules().clone();
             let deployments = self.deployments.clone();
             let trace = self.trace.clone();
-            running.driver.task(async move {
+            host.driver.task(async move {
                 deployments.run(&library, id, version, &trace).await;
             });
         }
@@ -457,11 +422,8 @@ impl Cluster {
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
-        node.wall_offset_us += by_us;
+        node.shift_wall_clock(by_us);
         self.trace.event(Party::Node(id), format_args!("wall clock moved by {by_us} us"));
-        if let Some(running) = &node.running {
-            running.driver.shift_wall_clock(by_us);
-        }
     }
 
     /// Moves the wall clocks of all nodes.
@@ -469,10 +431,7 @@ impl Cluster {
         self.trace.event("fault", format_args!("all wall clocks moved by {by_us} us"));
         self.jumped_us += by_us;
         for node in self.nodes.values_mut() {
-            node.wall_offset_us += by_us;
-            if let Some(running) = &node.running {
-                running.driver.shift_wall_clock(by_us);
-            }
+            node.shift_wall_clock(by_us);
         }
         self.update_good_clocks();
     }
@@ -490,16 +449,20 @@ impl Cluster {
         leader.is_some_and(|leader| leader.log().bounds().first > end)
     }
 
+    pub fn hosts(&self) -> impl Iterator<Item = (u64, &Host)> {
+        self.nodes.iter().filter_map(|(id, node)| Some((*id, &node.running.as_ref()?.host)))
+    }
+
     pub fn running(&self) -> impl Iterator<Item = (u64, &RaftGroup)> {
-        self.nodes.iter().filter_map(|(id, node)| Some((*id, &node.running.as_ref()?.group)))
+        self.hosts().map(|(id, host)| (id, &host.group))
     }
 
     pub fn is_running(&self, id: u64) -> bool {
-        self.get_running(id).is_some()
+        self.host(id).is_some()
     }
 
-    fn get_running(&self, id: u64) -> Option<&Running> {
-        self.nodes.get(&id)?.running.as_ref()
+    fn host(&self, id: u64) -> Option<&Host> {
+        Some(&self.nodes.get(&id)?.running.as_ref()?.host)
     }
 
     fn take_running(&mut self, id: u64) -> Option<Running> {
@@ -507,7 +470,7 @@ impl Cluster {
     }
 
     fn group(&self, id: u64) -> Option<&RaftGroup> {
-        self.get_running(id).map(|running| &running.group)
+        self.host(id).map(|host| &host.group)
     }
 
     /// Returns the node that considers itself the leader in the highest term.

@@ -9,10 +9,10 @@ use rand_chacha::ChaCha12Rng;
 use rand_core::Rng;
 use tokio::time::Instant;
 
+use crate::memory::{LinkFaults, Network};
 use crate::simulation::cluster::Cluster;
 use crate::simulation::deployments::VERSIONS;
 use crate::simulation::history::History;
-use crate::simulation::network::{LinkFaults, Network};
 use crate::simulation::trace::{Party, Trace};
 use crate::simulation::workload::CLIENTS;
 use members::Change;

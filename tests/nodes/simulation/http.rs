@@ -15,8 +15,8 @@ use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
 use tokio::sync::watch;
 
+use crate::memory::Network;
 use crate::simulation::client_socket::ClientTransport;
-use crate::simulation::network::Network;
 use crate::simulation::trace::{Party, Trace};
 pub use caller::Caller;
 pub use subscriber::Subscriber;

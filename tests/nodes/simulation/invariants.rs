@@ -38,14 +38,12 @@ use quorate_storage::LogPosition;
 use quorate_storage::log::{LogEntry, LogStore, Vote};
 use quorate_storage::state::StateStore;
 
-use crate::simulation::network::Network;
 use crate::simulation::trace::{Party, Trace};
 
 /// Checks the invariants. Clones share the state.
 #[derive(Clone)]
 pub struct Invariants {
     trace: Trace,
-    network: Network,
     seen: Arc<Mutex<Seen>>,
 }
 
@@ -75,8 +73,8 @@ type CheckResult = Result<(), String>;
 const LOG_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Invariants {
-    pub fn new(trace: Trace, network: Network) -> Self {
-        Self { trace, network, seen: Arc::default() }
+    pub fn new(trace: Trace) -> Self {
+        Self { trace, seen: Arc::default() }
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
@@ -272,7 +270,7 @@ impl Invariants {
     }
 
     fn check_expiry(&self, id: u64, client: u64, session: SessionId, term: u64) {
-        let last_keep_alive = self.network.last_keep_alive(client);
+        let last_keep_alive = self.trace.last_keep_alive(client);
         let leader = self.seen().election_safety.leader(term);
         let silence = last_keep_alive.map(|last| self.seen().sessions.silence(last, leader));
         self.trace.count("session expired");

@@ -13,17 +13,12 @@ mod faults;
 mod history;
 mod http;
 mod invariants;
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../memory/start.rs"]
-mod memory_node;
 mod model;
-mod network;
 mod process;
 mod randomness;
 mod run;
 mod server_requests;
 mod trace;
-mod transport;
 mod workload;
 
 use coverage::Coverage;

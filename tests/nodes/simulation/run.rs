@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_core::query;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::memory::Network;
 use crate::simulation::cluster::Cluster;
 use crate::simulation::faults::Faults;
 use crate::simulation::history::{FinalState, History};
 use crate::simulation::http::{Caller, Subscriber, Watcher};
 use crate::simulation::invariants::Invariants;
 use crate::simulation::model::Action;
-use crate::simulation::network::Network;
 use crate::simulation::randomness::generator;
 use crate::simulation::trace::Trace;
 use crate::simulation::workload::{WORKERS, Worker, WorkerContext};
@@ -66,8 +65,10 @@ async fn simulate(seed: u64, trace: Trace) -> Outcome {
 }
 
 async fn run_cluster(seed: u64, trace: Trace) -> String {
-    let network = Network::new(seed, trace.clone());
-    let invariants = Invariants::new(trace.clone(), network.clone());
+    let invariants = Invariants::new(trace.clone());
+    let checker = invariants.clone();
+    let check_vote = Box::new(move |voter, vote: &_| checker.vote_granted(voter, vote));
+    let network = Network::random(generator(seed, 1), check_vote);
     let history = History::new(trace.clone());
     let mut cluster =
         Cluster::new(seed, node_count(seed), network.clone(), trace.clone(), invariants.clone());
@@ -216,14 +217,7 @@ async fn read_final_state(
 async fn wait_until_equal(cluster: &Cluster, invariants: &Invariants, trace: &Trace) {
     let deadline = Instant::now() + STEP_TIME_MAX;
     loop {
-        let states: BTreeMap<_, _> = cluster
-            .running()
-            .map(|(id, node)| {
-                let view = node.state().view();
-                let meta = query::meta(&*view).expect("the state can be read");
-                (id, (view.applied_index(), meta.hash))
-            })
-            .collect();
+        let states: BTreeMap<_, _> = cluster.hosts().map(|(id, host)| (id, host.state())).collect();
         let first = states.values().next().copied().unwrap_or_default();
         let is_equal = states.values().all(|state| *state == first);
         if states.len() == cluster.ids().len()

@@ -1,27 +1,13 @@
 //! The events of a run as text, and the number of events for [`crate::simulation::coverage`]. Two runs of the
 //! same seed have the same text.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::time::Instant;
 
-/// A node or a client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Party {
-    Node(u64),
-    Client(u64),
-}
-
-impl fmt::Display for Party {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Node(id) => write!(f, "node-{id}"),
-            Self::Client(id) => write!(f, "client-{id}"),
-        }
-    }
-}
+pub use crate::memory::Party;
 
 /// An append-only log of events. Clones share it.
 #[derive(Debug, Clone)]
@@ -36,6 +22,10 @@ struct Events {
     text: String,
     violations: Vec<String>,
     counts: BTreeMap<String, u64>,
+    /// Time of the last answer to a keep-alive, for each client.
+    last_keep_alives: BTreeMap<u64, Instant>,
+    /// Commands and server requests that were sent in the current session of each client.
+    sent: BTreeSet<(u64, &'static str, u64)>,
 }
 
 impl Trace {
@@ -47,6 +37,8 @@ impl Trace {
             text: String::new(),
             violations: Vec::new(),
             counts: BTreeMap::new(),
+            last_keep_alives: BTreeMap::new(),
+            sent: BTreeSet::new(),
         })))
     }
 
@@ -66,6 +58,26 @@ impl Trace {
     /// Counts an event for [`crate::simulation::coverage`].
     pub fn count(&self, event: impl fmt::Display) {
         *self.events().counts.entry(event.to_string()).or_insert(0) += 1;
+    }
+
+    /// Counts `event` if it has happened for this request before, in the session of the client.
+    pub fn count_repeated(&self, client: u64, event: &'static str, request: u64) {
+        if !self.events().sent.insert((client, event, request)) {
+            self.count(event);
+        }
+    }
+
+    /// Forgets the messages of the previous session of a client.
+    pub fn new_session(&self, client: u64) {
+        self.events().sent.retain(|(of, ..)| *of != client);
+    }
+
+    pub fn keep_alive_answered(&self, client: u64) {
+        self.events().last_keep_alives.insert(client, Instant::now());
+    }
+
+    pub fn last_keep_alive(&self, client: u64) -> Option<Instant> {
+        self.events().last_keep_alives.get(&client).copied()
     }
 
     pub fn counts(&self) -> BTreeMap<String, u64> {

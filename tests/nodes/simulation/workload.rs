@@ -12,13 +12,12 @@ use rand_core::Rng;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use crate::memory::{Network, client_endpoint};
 use crate::simulation::client_socket::ClientTransport;
 use crate::simulation::cluster::SESSION_TIMEOUT;
 use crate::simulation::history::{Execution, FinalState, History, Outcome};
 use crate::simulation::invariants::Invariants;
-use crate::simulation::memory_node::client_endpoint;
 use crate::simulation::model::{Action, Query};
-use crate::simulation::network::Network;
 use crate::simulation::randomness::generator;
 use crate::simulation::server_requests::ReceivedRequests;
 use crate::simulation::trace::{Party, Trace};
@@ -390,7 +389,7 @@ async fn connect(
 ) -> Result<(Client, ReceivedRequests), ConnectError> {
     let client = builder(context, id, random).connect().await?;
     let session = client.session_id().expect("a connected client has a session");
-    context.network.new_session(id);
+    context.trace.new_session(id);
     context.invariants.session_opened(id, session);
     context.trace.event(Party::Client(id), format_args!("has session {session}"));
     let received = ReceivedRequests::new(id, &context.trace);

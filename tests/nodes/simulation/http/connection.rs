@@ -7,7 +7,8 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::time::timeout;
 
-use crate::simulation::network::{Network, Packet, PipeReceiver, PipeSender};
+use crate::memory::Network;
+use crate::memory::connection::{Packet, PipeReceiver, PipeSender};
 use crate::simulation::trace::Party;
 
 const BUFFER_BYTES: usize = 16 << 10;
@@ -53,7 +54,7 @@ impl Request {
         let target = reached.ok().and_then(|()| network.node(node)).ok_or(Failure::NotSent)?;
         let connection = network.connect(client, Party::Node(node));
         let (socket, served) = tokio::io::duplex(BUFFER_BYTES);
-        target.driver.task(target.http.serve(Box::new(served)));
+        target.driver.task(target.http.unwrap().serve(Box::new(served)));
         target.driver.task(copy(socket, connection.far));
         let (mut to_node, from_node) = connection.near;
         to_node.send(Packet::Frame(self.encode().into()));

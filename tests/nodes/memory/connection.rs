@@ -1,0 +1,155 @@
+//! Connections over a random network, which deliver packets in order.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, stream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use super::network::{Network, Party};
+
+/// Longest time that a connection stalls before it breaks.
+const STALL_MAX: Duration = Duration::from_secs(6);
+/// Time to send a lost packet on a connection again.
+const RETRANSMISSION: Duration = Duration::from_millis(400);
+/// Time between two attempts of a stalled connection.
+const STALL_STEP: Duration = Duration::from_millis(20);
+
+/// Both ends of a connection.
+pub struct Connection {
+    pub near: (PipeSender, PipeReceiver),
+    pub far: (PipeSender, PipeReceiver),
+    pub broken: BreakSignal,
+}
+
+impl Network {
+    pub fn connect(&self, from: Party, to: Party) -> Connection {
+        let broken = self.add_connection(from, to);
+        let pipe = |from, to| {
+            let (queue, packets) = mpsc::unbounded_channel();
+            let sender = PipeSender {
+                network: self.clone(),
+                from,
+                to,
+                queue,
+                last: Instant::now(),
+                broken: broken.clone(),
+            };
+            (
+                sender,
+                PipeReceiver { network: self.clone(), from, to, packets, broken: broken.clone() },
+            )
+        };
+        let ((to_sender, to_receiver), (from_sender, from_receiver)) =
+            (pipe(from, to), pipe(to, from));
+        Connection { near: (to_sender, from_receiver), far: (from_sender, to_receiver), broken }
+    }
+}
+
+/// Breaks a connection. Clones share the signal.
+#[derive(Clone, Default)]
+pub struct BreakSignal(Arc<watch::Sender<bool>>);
+
+impl BreakSignal {
+    /// Waits until the connection is broken.
+    pub async fn wait(self) {
+        // This cannot fail, because `self` holds the sender.
+        let _ = self.0.subscribe().wait_for(|broken| *broken).await;
+    }
+
+    /// Runs `work` until the connection is broken.
+    async fn interrupt<T>(self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            () = self.wait() => None,
+            result = work => Some(result),
+        }
+    }
+
+    pub fn set(&self) {
+        self.0.send_replace(true);
+    }
+
+    /// Returns false once both ends of the connection were dropped.
+    pub(super) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
+#[derive(Debug)]
+pub enum Packet {
+    Frame(Bytes),
+    /// The other end ended the connection for this reason.
+    Refused(String),
+    /// The other end has sent everything.
+    End,
+}
+
+pub struct PipeSender {
+    network: Network,
+    from: Party,
+    to: Party,
+    queue: mpsc::UnboundedSender<(Instant, Packet)>,
+    last: Instant,
+    broken: BreakSignal,
+}
+
+impl PipeSender {
+    pub fn send(&mut self, packet: Packet) {
+        let bytes = match &packet {
+            Packet::Frame(frame) => frame.len(),
+            Packet::Refused(_) | Packet::End => 0,
+        };
+        let mut delay = self.network.latency(self.from, self.to, bytes);
+        if self.network.is_lost(self.from, self.to) {
+            delay += RETRANSMISSION;
+        }
+        self.last = self.last.max(Instant::now() + delay);
+        // The other end may have been dropped.
+        let _ = self.queue.send((self.last, packet));
+    }
+
+    /// Sends all packets and then the end, unless the connection breaks first.
+    pub async fn send_all(mut self, packets: impl Stream<Item = Packet>) {
+        let broken = self.broken.clone();
+        let mut packets = pin!(packets.chain(stream::iter([Packet::End])));
+        let send = async {
+            while let Some(packet) = packets.next().await {
+                self.send(packet);
+            }
+        };
+        broken.interrupt(send).await;
+    }
+}
+
+pub struct PipeReceiver {
+    network: Network,
+    from: Party,
+    to: Party,
+    packets: mpsc::UnboundedReceiver<(Instant, Packet)>,
+    broken: BreakSignal,
+}
+
+impl PipeReceiver {
+    /// Returns the next packet, or `None` if the connection is broken.
+    pub async fn receive(&mut self) -> Option<Packet> {
+        self.broken.clone().interrupt(self.next_packet()).await?
+    }
+
+    async fn next_packet(&mut self) -> Option<Packet> {
+        let (at, packet) = self.packets.recv().await?;
+        tokio::time::sleep_until(at).await;
+        let stalled = Instant::now();
+        while self.network.is_cut(self.from, self.to) {
+            if stalled.elapsed() > STALL_MAX {
+                self.broken.set();
+                return None;
+            }
+            tokio::time::sleep(STALL_STEP).await;
+        }
+        Some(packet)
+    }
+}

@@ -1,0 +1,245 @@
+//! Calls and streams between nodes in memory. A node serves them in its own tasks, which end with the node.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt as _};
+use quorate_raft::encoding::to_stored_vote;
+use quorate_raft::network::{Caller, Lane, Link, LinkError, Transport};
+use quorate_raft::rpc::{self, Envelope, Kind};
+use quorate_raft::types::Member;
+use quorate_runtime::drive::spawn;
+use tokio::sync::oneshot;
+
+use super::connection::{BreakSignal, Packet, PipeReceiver};
+use super::network::{Listener, Network, Party};
+
+/// Time limits of the TCP transport.
+const CONTROL_TIME: Duration = Duration::from_secs(5);
+const SNAPSHOT_TIME: Duration = Duration::from_secs(60);
+
+type Frames = BoxStream<'static, Bytes>;
+type Answers = BoxStream<'static, Result<Bytes, LinkError>>;
+
+/// Creates the links of one node.
+#[derive(Debug)]
+pub struct MemoryTransport {
+    pub network: Network,
+    pub node: u64,
+}
+
+#[derive(Debug, Clone)]
+struct MemoryLink {
+    network: Network,
+    from: u64,
+    /// Raft address of the peer.
+    address: String,
+}
+
+impl Transport for MemoryTransport {
+    fn link(&self, _node: u64, member: &Member) -> Arc<dyn Link> {
+        let (network, address) = (self.network.clone(), member.raft.clone());
+        Arc::new(MemoryLink { network, from: self.node, address })
+    }
+}
+
+impl MemoryLink {
+    fn broken(&self, reason: impl Into<String>) -> LinkError {
+        LinkError::Broken { address: self.address.clone(), reason: reason.into() }
+    }
+
+    fn listener(&self) -> Result<Listener, LinkError> {
+        self.network.listener(self.from, &self.address).ok_or_else(|| LinkError::Unreachable {
+            address: self.address.clone(),
+            reason: "connection refused".to_owned(),
+        })
+    }
+
+    /// Waits until a message of this many bytes arrives at the address. Returns the node that
+    /// listens there.
+    async fn reach(&self, kind: Kind, bytes: usize) -> Result<Listener, LinkError> {
+        if self.network.loses_call(self.from, kind) {
+            return Err(self.broken("lost"));
+        }
+        self.network.deliver_at(self.from, &self.address, bytes).await;
+        self.listener()
+    }
+
+    /// Runs `work` in a task of the node `target`.
+    async fn run_at<T: Send + 'static>(
+        &self,
+        target: &Listener,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, LinkError> {
+        let (sender, result) = oneshot::channel();
+        // The caller may have timed out.
+        target.driver.task(async move { drop(sender.send(work.await)) });
+        result.await.map_err(|_| self.broken("the node has just ended"))
+    }
+
+    /// Applies a time limit. An instant network needs none, because it reports each loss.
+    async fn within<T>(
+        &self,
+        time_max: Duration,
+        work: impl Future<Output = Result<T, LinkError>>,
+    ) -> Result<T, LinkError> {
+        if self.network.is_instant() {
+            return work.await;
+        }
+        let result = tokio::time::timeout(time_max, work).await;
+        result.map_err(|_| LinkError::Timeout { address: self.address.clone() })?
+    }
+
+    async fn call_node(&self, frame: Bytes) -> Result<Bytes, LinkError> {
+        let kind = Envelope::decode(&frame).unwrap().0.kind;
+        let target = self.reach(kind, frame.len()).await?;
+        self.network.count_call(kind);
+        let (link, node, service) = (self.clone(), target.node, target.service.clone());
+        let call = move || service.clone().call(Caller::Unproven, frame.clone());
+        // The answer to a duplicate or a repetition is lost.
+        if self.network.is_duplicated() {
+            let call = call.clone();
+            target.driver.task(async move { drop(call().await) });
+        }
+        let serve = async move {
+            if link.network.repeats_call(kind) {
+                drop(call().await);
+            }
+            let answer = call().await;
+            if let (Kind::Vote, Ok(answer)) = (kind, &answer) {
+                link.record_vote(node, answer);
+            }
+            // The node may be isolated or gone by now.
+            link.listener().map(|_| answer)
+        };
+        let answer = self.run_at(&target, serve).await??;
+        if self.network.loses_response(kind) {
+            return Err(self.broken("lost"));
+        }
+        let bytes = answer.as_ref().map_or(0, Bytes::len);
+        self.network.deliver(Party::Node(node), Party::Node(self.from), bytes).await;
+        answer.map_err(|refused| self.broken(refused.reason))
+    }
+
+    /// Records a granted vote before the answer leaves. From then on the vote binds the node.
+    fn record_vote(&self, voter: u64, answer: &[u8]) {
+        if let Ok(response) = rpc::decode_vote_response(answer)
+            && response.vote_granted
+        {
+            self.network.vote_granted(voter, &to_stored_vote(&response.vote));
+        }
+    }
+
+    async fn open(&self, frames: Frames) -> Result<Answers, LinkError> {
+        let target = self.reach(Kind::AppendStream, 0).await?;
+        if self.network.is_instant() {
+            self.open_unbuffered(&target, frames).await
+        } else {
+            Ok(self.open_buffered(target, frames))
+        }
+    }
+
+    /// The peer takes each frame directly from the sender. So a slow peer slows the sender down.
+    async fn open_unbuffered(
+        &self,
+        target: &Listener,
+        frames: Frames,
+    ) -> Result<Answers, LinkError> {
+        let broken = self.network.add_connection(Party::Node(self.from), Party::Node(target.node));
+        let link = self.clone();
+        let frames = frames.take_while(move |_| {
+            let is_lost = link.network.loses_call(link.from, Kind::AppendStream);
+            ready(!is_lost && link.listener().is_ok())
+        });
+        let frames = frames.take_until(broken.clone().wait()).boxed();
+        let opening = target.service.clone().stream(Caller::Unproven, frames);
+        let opened = self.run_at(target, opening).await?;
+        let answers = opened.map_err(|refused| self.broken(refused.reason))?;
+        let link = self.clone();
+        let answers = answers.then(move |answer| {
+            let link = link.clone();
+            async move {
+                let node = link.listener()?.node;
+                link.network.wait_for_answers(node, link.from).await;
+                answer.map_err(|refused| link.broken(refused.reason))
+            }
+        });
+        Ok(answers.take_until(broken.wait()).boxed())
+    }
+
+    /// Frames and answers are under way for some time, and the sender does not wait for them.
+    fn open_buffered(&self, target: Listener, frames: Frames) -> Answers {
+        let connection = self.network.connect(Party::Node(self.from), Party::Node(target.node));
+        let (outgoing, incoming) = connection.near;
+        let (answering, requests) = connection.far;
+        spawn(outgoing.send_all(frames.map(Packet::Frame)));
+        let opening = target.service.stream(Caller::Unproven, received(requests));
+        let answers = stream::once(opening).try_flatten().map(|answer| match answer {
+            Ok(frame) => Packet::Frame(frame),
+            Err(refused) => Packet::Refused(refused.reason),
+        });
+        target.driver.task(answering.send_all(answers));
+        self.clone().answers(incoming, connection.broken)
+    }
+
+    fn answers(self, answers: PipeReceiver, broken: BreakSignal) -> Answers {
+        let state = Some((answers, BreakOnDrop(broken)));
+        stream::unfold(state, move |state| {
+            let link = self.clone();
+            async move {
+                let (mut answers, guard) = state?;
+                match answers.receive().await {
+                    Some(Packet::Frame(frame)) => Some((Ok(frame), Some((answers, guard)))),
+                    Some(Packet::Refused(reason)) => Some((Err(link.broken(reason)), None)),
+                    Some(Packet::End) => None,
+                    None => Some((Err(link.broken("the connection broke")), None)),
+                }
+            }
+        })
+        .boxed()
+    }
+}
+
+struct BreakOnDrop(BreakSignal);
+
+impl Drop for BreakOnDrop {
+    fn drop(&mut self) {
+        self.0.set();
+    }
+}
+
+/// Returns the received frames until the connection ends or breaks.
+fn received(requests: PipeReceiver) -> Frames {
+    stream::unfold(requests, |mut requests| async move {
+        match requests.receive().await {
+            Some(Packet::Frame(frame)) => Some((frame, requests)),
+            _ => None,
+        }
+    })
+    .boxed()
+}
+
+impl Link for MemoryLink {
+    fn call(&self, lane: Lane, frame: Bytes) -> BoxFuture<'static, Result<Bytes, LinkError>> {
+        let limit = match lane {
+            Lane::Control => CONTROL_TIME,
+            Lane::Snapshot => SNAPSHOT_TIME,
+        };
+        let link = self.clone();
+        if lane == Lane::Snapshot
+            && let Some(to) = self.network.node_at(&self.address)
+        {
+            self.network.count_snapshot_call(self.from, to);
+        }
+        Box::pin(async move { link.within(limit, link.call_node(frame)).await })
+    }
+
+    fn stream(&self, frames: Frames) -> BoxFuture<'static, Result<Answers, LinkError>> {
+        let link = self.clone();
+        Box::pin(async move { link.within(CONTROL_TIME, link.open(frames)).await })
+    }
+}
