@@ -9,6 +9,7 @@ mod handled_errors;
 mod lost_data;
 mod model;
 mod random_changes;
+mod sessions;
 mod tables;
 mod typescript;
 mod workers;

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod payloads;
+
 use quorate_guest::SessionId;
 use quorate_module_kv::{
     Answer, Command, Entry, KEY_BYTES_MAX, Kv, Notification, Query, RANGE_BYTES_MAX,

@@ -1,7 +1,5 @@
 //! Collections that follow sessions, in a module that runs in the simulator.
 
-#![allow(clippy::unwrap_used, reason = "a failed test panics")]
-
 use std::time::Duration;
 
 use quorate_guest::prelude::*;

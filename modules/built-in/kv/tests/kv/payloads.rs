@@ -1,7 +1,5 @@
 //! The bytes and the JSON of the payloads.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 use std::fmt::Debug;
 
 use quorate_guest::{Codec, Error};
@@ -27,7 +25,7 @@ quorate_sim::native_and_wasm!(
 
 /// Returns the bytes of a payload that zio-raft encoded.
 fn golden(name: &str) -> Vec<u8> {
-    let file = include_str!("../../../../protocol/tests/golden/zio-raft-v1.json");
+    let file = include_str!("../../../../../protocol/tests/golden/zio-raft-v1.json");
     let file: serde_json::Value = serde_json::from_str(file).unwrap();
     unhex(file["kv"][name].as_str().unwrap())
 }

@@ -3,22 +3,14 @@
 //! The model keeps jobs and workers in simple lists. After every step, responses, requests and
 //! totals of the queue must be those of the model.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
-#[path = "model/model.rs"]
-mod model;
-
-#[path = "model/steps.rs"]
-mod steps;
-
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::{Config, TestRunner};
 
+use crate::steps::{Coverage, Step, World, step};
 use quorate_module_work_queue::WorkQueue;
 use quorate_sim::Sim;
-use steps::{Step, World, step};
 
 #[test]
 #[ignore = "soak"]
@@ -60,7 +52,7 @@ fn compare(cases: u32, start: fn() -> Sim<WorkQueue>) {
 fn random_histories_cover_all_outcomes() {
     let mut runner = TestRunner::deterministic();
     let histories = vec(step(), 119..120);
-    let mut coverage = steps::Coverage::default();
+    let mut coverage = Coverage::default();
     for _ in 0..60 {
         let history: Vec<Step> = histories.new_tree(&mut runner).unwrap().current();
         let mut world = World::new(Sim::native::<WorkQueue>());

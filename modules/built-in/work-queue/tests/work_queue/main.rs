@@ -2,16 +2,11 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-mod support;
-
-#[path = "work_queue/assignment.rs"]
 mod assignment;
-
-#[path = "work_queue/limits.rs"]
+mod histories;
 mod limits;
-
-#[path = "work_queue/payloads.rs"]
+mod model;
 mod payloads;
-
-#[path = "work_queue/results.rs"]
 mod results;
+mod steps;
+mod support;
