@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_tests::fuzz::{curve, entry, javascript, protocol, segment, zmtp};
+use quorate_tests::fuzz::{javascript, segment, target};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng as _, SeedableRng as _};
 
@@ -22,28 +22,10 @@ fn replay(target: &str, mut body: impl FnMut(&[u8])) {
 }
 
 #[test]
-fn zmtp_connection_has_the_same_result_for_each_split() {
-    replay("zmtp_connection", zmtp::connection);
-}
-
-#[test]
-fn changed_curve_connection_delivers_no_other_message() {
-    replay("zmtp_curve", curve::connection);
-}
-
-#[test]
-fn version_1_messages_that_decode_have_an_encoding() {
-    replay("protocol_v1", protocol::version_1);
-}
-
-#[test]
-fn version_2_messages_that_decode_have_an_encoding() {
-    replay("protocol_v2", protocol::version_2);
-}
-
-#[test]
-fn log_entries_that_decode_have_an_encoding() {
-    replay("core_entry", entry::entry);
+fn decoders_of_frames_messages_and_entries_pass_their_checks() {
+    for name in ["zmtp_connection", "zmtp_curve", "protocol_v1", "protocol_v2", "core_entry"] {
+        replay(name, target(name));
+    }
 }
 
 #[test]
