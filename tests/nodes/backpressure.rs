@@ -322,8 +322,7 @@ async fn leader_with_a_full_disk_transfers_its_leadership() {
     let leader = cluster.leader().await;
     set_free_bytes(&cluster.hosts[&leader].disk, 0);
     let next = cluster.new_leader(leader).await;
-    let mut client = cluster.hosts[&next].connect().await;
-    client.resume(&credentials).await;
+    let mut client = cluster.hosts[&next].resume(&credentials).await;
     assert_eq!(client.call(2, set("a", "longer")).await, done());
 
     // With two full disks, the data must not grow.

@@ -3,10 +3,9 @@
 use crate::memory;
 use crate::queries::query;
 
-use memory::{Cluster, done, set};
+use memory::{Cluster, creation, done, rejection, set};
 use quorate_gateway::client_socket::Caller;
 use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, RejectReason, ServerMessage};
-use quorate_protocol::{Capabilities, CreationKey};
 
 const LINEARIZABLE: Consistency = Consistency::Linearizable;
 
@@ -24,13 +23,10 @@ async fn session_belongs_to_the_client_that_created_it() {
 
     for thief in [Some(caller("shop")), None] {
         let mut thief = cluster.connect_with(thief).await;
-        let refused = thief.try_resume(&credentials).await;
-        let reason = RejectReason::SessionExpired;
-        assert!(matches!(refused, ServerMessage::SessionRejected { reason: r, .. } if r == reason));
+        assert_eq!(rejection(thief.try_resume(&credentials).await), RejectReason::SessionExpired);
     }
     let mut billing = cluster.connect_as(caller("billing")).await;
-    let continued = billing.try_resume(&credentials).await;
-    assert!(matches!(continued, ServerMessage::SessionContinued { .. }), "{continued:?}");
+    billing.resume(&credentials).await;
 }
 
 /// The role `backup` has a key only to find the nodes.
@@ -39,12 +35,7 @@ async fn client_without_rights_gets_no_session() {
     let cluster = Cluster::start().await;
     let backup = Caller { name: "backup".to_owned(), may_command: false, may_query: false };
     let mut client = cluster.connect_as(backup).await;
-    let (nonce, creation_key) = (memory::nonce(1), CreationKey([1; 16]));
-    let capabilities = Capabilities::default();
-    client
-        .send(ClientMessage::CreateSession { nonce, creation_key, timeout_ms: 0, capabilities })
-        .await;
-    let refused = client.next().await;
+    let refused = client.ask(creation([1; 16], 0, &[])).await;
     assert!(matches!(refused, ServerMessage::SessionRejected { .. }), "{refused:?}");
 }
 
@@ -64,18 +55,8 @@ async fn creation_key_is_worth_nothing_for_another_client() {
 async fn client_cannot_choose_its_name() {
     let cluster = Cluster::start().await;
     let mut client = cluster.connect().await;
-    let claim = ("quorate.client".to_owned(), "billing".to_owned());
-    client
-        .send(ClientMessage::CreateSession {
-            nonce: memory::nonce(1),
-            creation_key: CreationKey([1; 16]),
-            timeout_ms: 0,
-            capabilities: Capabilities([claim].into()),
-        })
-        .await;
-    let refused = client.next().await;
-    let reason = RejectReason::InvalidCapabilities;
-    assert!(matches!(refused, ServerMessage::SessionRejected { reason: r, .. } if r == reason));
+    let refused = client.ask(creation([1; 16], 0, &[("quorate.client", "billing")])).await;
+    assert_eq!(rejection(refused), RejectReason::InvalidCapabilities);
 }
 
 #[tokio::test(start_paused = true)]
@@ -95,12 +76,7 @@ async fn client_without_a_right_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn session_with_capabilities_needs_the_right_to_send_commands() {
     let cluster = Cluster::start().await;
-    let create = || ClientMessage::CreateSession {
-        nonce: memory::nonce(1),
-        creation_key: CreationKey([1; 16]),
-        timeout_ms: 0,
-        capabilities: Capabilities([("mail".to_owned(), "v1".to_owned())].into()),
-    };
+    let create = || creation([1; 16], 0, &[("mail", "v1")]);
     let is_refused = |answer: &ServerMessage| {
         matches!(answer, ServerMessage::SessionRejected { message, .. }
             if message.contains("worker may not send commands"))

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use memory::{
-    ClientConnection, Cluster, Host, NODES, client_endpoint, done, get, nonce, set, value,
-    wait_until,
+    ClientConnection, Cluster, Host, NODES, client_endpoint, creation, done, get,
+    linearizable_query, nonce, rejection, set, value, wait_until,
 };
 use quorate_core::query;
 use quorate_gateway::genesis::{Genesis, UNREADABLE, UnusableModule};
+use quorate_protocol::NodeId;
 use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, RejectReason, ServerMessage};
-use quorate_protocol::{Capabilities, CreationKey, NodeId};
 use quorate_raft::rpc::Kind;
 use quorate_storage::memory_disk::{Fault, MemoryDisk};
 
@@ -179,14 +179,7 @@ async fn follower_names_the_leader() {
     let mut cluster = Cluster::start().await;
     let leader = cluster.leader().await;
     let mut client = cluster.hosts[&cluster.follower(leader)].connect().await;
-    client
-        .send(ClientMessage::CreateSession {
-            nonce: nonce(4),
-            creation_key: CreationKey([1; 16]),
-            timeout_ms: 0,
-            capabilities: Capabilities::default(),
-        })
-        .await;
+    client.send(creation([1; 16], 0, &[])).await;
     match client.next().await {
         ServerMessage::SessionRejected {
             reason: RejectReason::NotLeader,
@@ -211,19 +204,8 @@ async fn leader_without_a_majority_sends_new_clients_away() {
     let mut client = cluster.hosts[&leader].connect().await;
     cluster.network.isolate(leader);
     tokio::time::sleep(Duration::from_millis(1_900)).await;
-    client
-        .send(ClientMessage::CreateSession {
-            nonce: nonce(4),
-            creation_key: CreationKey([1; 16]),
-            timeout_ms: 0,
-            capabilities: Capabilities::default(),
-        })
-        .await;
-    let rejected = client.next().await;
-    assert!(
-        matches!(rejected, ServerMessage::SessionRejected { reason: RejectReason::NotLeader, .. }),
-        "{rejected:?}"
-    );
+    client.send(creation([1; 16], 0, &[])).await;
+    assert_eq!(rejection(client.next().await), RejectReason::NotLeader);
     assert_eq!(client.frame().await, None);
 }
 
@@ -239,13 +221,7 @@ async fn leader_without_a_majority_answers_no_query() {
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
     client.send(ClientMessage::KeepAlive { timestamp: 1 }).await;
-    client
-        .send(ClientMessage::Query {
-            correlation: 1,
-            consistency: Consistency::Linearizable,
-            payload: get("a"),
-        })
-        .await;
+    client.send(linearizable_query(1, get("a"))).await;
     // The node may also send nothing for a long time.
     let received = tokio::time::timeout(Duration::from_secs(30), client.frame()).await;
     if let Ok(Some(frame)) = received {
@@ -440,8 +416,7 @@ async fn leader_with_a_failed_disk_acknowledges_nothing() {
     let failed = cluster.hosts.remove(&leader).unwrap();
     let next = cluster.leader().await;
     assert!(!client.arrived().iter().any(is_success));
-    let mut client = cluster.hosts[&next].connect().await;
-    client.resume(&credentials).await;
+    let mut client = cluster.hosts[&next].resume(&credentials).await;
     assert_eq!(client.call(2, set("a", "2")).await, done());
     assert!(!failed.is_serving());
     assert!(failed.group.stop().await.is_err());
@@ -459,8 +434,7 @@ async fn deposed_leader_drops_uncommitted_entries_and_can_lead_again() {
         isolated.send(ClientMessage::KeepAlive { timestamp: 1 }).await;
     }
     let next = cluster.new_leader(old).await;
-    let mut client = cluster.hosts[&next].connect().await;
-    client.resume(&credentials).await;
+    let mut client = cluster.hosts[&next].resume(&credentials).await;
     assert_eq!(client.call(2, set("a", "kept")).await, done());
     assert!(!isolated.arrived().iter().any(is_success));
 
@@ -470,8 +444,7 @@ async fn deposed_leader_drops_uncommitted_entries_and_can_lead_again() {
     assert!(!isolated.arrived().iter().any(is_success));
 
     cluster.make_leader(old).await;
-    let mut client = cluster.hosts[&old].connect().await;
-    client.resume(&credentials).await;
+    let mut client = cluster.hosts[&old].resume(&credentials).await;
     assert_eq!(client.call(3, get("a")).await, value("kept"));
     // More commands than the number of entries that a leader proposes at once.
     for request in 4..=20 {

@@ -102,8 +102,7 @@ async fn node_that_cannot_compile_its_module_starts_once_it_can() {
     assert!(!error.needs_operator());
 
     let host = start_single(&disk, &faults).await.unwrap();
-    let mut client = host.connect().await;
-    client.resume(&credentials).await;
+    let mut client = host.resume(&credentials).await;
     assert_eq!(client.call(2, get("a")).await, value("1"));
 }
 
@@ -132,8 +131,7 @@ async fn failed_leader_transfers_leadership_to_the_follower_with_the_whole_log()
 
 #[tokio::test(start_paused = true)]
 async fn node_whose_disk_failed_continues_with_a_repaired_disk() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let credentials = client.create_with([1; 16], 600_000).await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
     host.disk.arm(Some(Fault::Change(0)));
@@ -143,8 +141,7 @@ async fn node_whose_disk_failed_continues_with_a_repaired_disk() {
 
     disk.arm(None);
     let host = Host::start(disk).await;
-    let mut client = host.connect().await;
-    client.resume(&credentials).await;
+    let mut client = host.resume(&credentials).await;
     assert_eq!(client.call(2, set("a", "2")).await, done());
     assert_eq!(client.call(3, get("a")).await, value("2"));
 }
@@ -263,8 +260,7 @@ async fn node_that_panics_during_replay_starts_after_the_skip() {
 
     skip(&disk, poison).await;
     let host = start_single(&disk, &faults).await.unwrap();
-    let mut client = host.connect().await;
-    client.resume(&credentials).await;
+    let mut client = host.resume(&credentials).await;
     assert_eq!(client.call(1, set("a", "poison")).await, skipped());
     assert_eq!(client.call(2, set("a", "2")).await, done());
 
@@ -273,15 +269,13 @@ async fn node_that_panics_during_replay_starts_after_the_skip() {
     let error = find(&disk, poison.index, poison.position).await.unwrap_err();
     assert!(matches!(error, SkipError::Applied { .. }), "{error}");
     let host = start_single(&disk, &faults).await.unwrap();
-    let mut client = host.connect().await;
-    client.resume(&credentials).await;
+    let mut client = host.resume(&credentials).await;
     assert_eq!(client.call(1, set("a", "poison")).await, skipped());
 }
 
 #[tokio::test(start_paused = true)]
 async fn unknown_operation_cannot_be_skipped() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     client.create_with([1; 16], 600_000).await;
     // A killed node has not flushed its last entries.
     assert_eq!(client.call(1, set("a", "1")).await, done());

@@ -4,13 +4,13 @@ use crate::memory;
 
 use std::time::Duration;
 
-use memory::{ClientConnection, Cluster, wait_until};
+use memory::{ClientConnection, Cluster, linearizable_query, wait_until};
 use quorate_core::idempotency::StoredKeys;
 use quorate_core::stored_modules::hash_of;
 use quorate_core::{levels, query};
 use quorate_gateway::client_socket::Caller;
 use quorate_protocol::v2::{
-    ClientMessage, Consistency, KeyLifetime, Outcome, ServerMessage, SessionCloseReason,
+    ClientMessage, KeyLifetime, Outcome, ServerMessage, SessionCloseReason,
 };
 use quorate_tests::tally::Tally;
 
@@ -61,11 +61,7 @@ async fn repeated_command_takes_effect_once_across_a_leader_change() {
     let mut client = cluster.connect().await;
     assert_eq!(call(&mut client, count(1, b"a")).await, counted(1));
     assert_eq!(call(&mut client, count(2, b"a")).await, counted(2));
-    let query = ClientMessage::Query {
-        correlation: 7,
-        consistency: Consistency::Linearizable,
-        payload: b"a".to_vec(),
-    };
+    let query = linearizable_query(7, b"a".to_vec());
     assert_eq!(call(&mut client, query).await, counted(2), "a query needs no session either");
 }
 

@@ -10,8 +10,7 @@ use quorate_core::stored_modules::hash_of;
 use quorate_gateway::genesis::Genesis;
 use quorate_gateway::live_queries::{End, Share, Subscription};
 use quorate_gateway::module_queries::Asker;
-use quorate_http::users::UserOptions;
-use quorate_http::{ApiLimits, ApiOptions, SimulatedApi};
+use quorate_http::{ApiLimits, SimulatedApi};
 use quorate_protocol::v2::Outcome;
 use quorate_raft::rpc::Kind;
 use quorate_tests::events::Event;
@@ -68,42 +67,16 @@ struct Api {
 }
 
 impl Api {
-    fn of(Host { group, driver, metrics, .. }: &Host) -> Self {
-        let (stop, stopping) = watch::channel(false);
+    fn of(host: &Host) -> Self {
         let accepts_clients = Arc::new(AtomicBool::new(true));
         let accepts = Arc::clone(&accepts_clients);
-        let options = ApiOptions {
-            address: ([127, 0, 0, 1], 0).into(),
-            own_name: "localhost".to_owned(),
-            origins: Vec::new(),
-            clients: Arc::new(move |_| {
-                accepts.load(Ordering::Relaxed).then_some(None).ok_or("removed")
-            }),
-            users: UserOptions { accepts_test_users: true, ..UserOptions::default() },
-            tls: None,
-            limits: ApiLimits::new(16),
-            live_queries_max: LIVE_QUERIES_MAX,
-            metrics: Arc::clone(metrics),
-            stopping,
-        };
-        let cluster = quorate_http::Cluster {
-            driver: driver.clone(),
-            consensus: group.consensus().clone(),
-            converter: group.converter().clone(),
-            queries: group.queries().clone(),
-            live_queries: group.live_queries().clone(),
-            state: group.state().clone(),
-            apply_status: Arc::clone(group.apply_status()),
-            lost_majority: group.lost_majority(),
-            key: None,
-            local_connections: None,
-            transport: Some(Arc::new(NoNetwork)),
-        };
-        Self {
-            api: SimulatedApi::new(options, cluster, Duration::from_secs(2)),
-            stop,
-            accepts_clients,
-        }
+        let (api, stop) = host.http_api(Arc::new(NoNetwork), |options| {
+            options.clients =
+                Arc::new(move |_| accepts.load(Ordering::Relaxed).then_some(None).ok_or("removed"));
+            options.limits = ApiLimits::new(16);
+            options.live_queries_max = LIVE_QUERIES_MAX;
+        });
+        Self { api, stop, accepts_clients }
     }
 
     async fn open(&self, path: &str, headers: &str, body: &str) -> Events {

@@ -188,6 +188,7 @@ async fn a_node_joins_although_the_answer_was_lost() {
     cluster.leader().await;
     cluster.network.lose_response(Kind::Join);
     let new = cluster.join(None).await;
+    assert!(cluster.network.has_lost_response());
     wait_until("the new node has the data", || cluster.hosts[&new].state().0 > 0).await;
     cluster.wait_until_equal().await;
 }

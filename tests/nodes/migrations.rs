@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use memory::steps::{CURSOR, FIRST, NO_CURSOR, StepModule, step_module};
-use memory::{ClientConnection, Cluster, Host, NODES, limits, wait_until};
+use memory::{ClientConnection, Cluster, Host, NODES, limits, linearizable_query, wait_until};
 use quorate_admin_api::{ActivationOutcome, MigrationOutcome, Mode, Transition};
 use quorate_core::entry::{CHUNK_BYTES_MAX, Operation};
 use quorate_core::module::ModuleHash;
@@ -18,7 +18,7 @@ use quorate_core::state::{Order, StateView as _, Visit};
 use quorate_core::{query, stored_modules};
 use quorate_gateway::genesis::Genesis;
 use quorate_node::modules::{ActivationRequest, Error, LogSelection};
-use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
+use quorate_protocol::v2::Outcome;
 use quorate_storage::memory_disk::MemoryDisk;
 
 const STEPS: u32 = 60;
@@ -168,17 +168,8 @@ async fn call(client: &mut ClientConnection, request: u64, payload: Vec<u8>) -> 
 }
 
 async fn query_key(client: &mut ClientConnection, key: u8) -> Outcome {
-    client
-        .send(ClientMessage::Query {
-            correlation: 1,
-            consistency: Consistency::Linearizable,
-            payload: vec![key],
-        })
-        .await;
-    match client.next().await {
-        ServerMessage::QueryResponse { outcome, .. } => outcome,
-        other => panic!("not a response: {other:?}"),
-    }
+    client.send(linearizable_query(1, vec![key])).await;
+    client.answer().await.1
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,13 +5,11 @@ use crate::memory;
 use std::sync::Arc;
 use std::time::Duration;
 
-use memory::{ClientConnection, Cluster, Host, admin_address, wait_until};
+use memory::{ClientConnection, Cluster, Host, ModuleFaults, admin_address, wait_until};
 use quorate_admin_api::{ActivationOutcome, Mode};
 use quorate_core::entry::Operation;
-use quorate_core::module::{
-    Instance, Manifest, ModuleHash, ModuleLimits, ModuleRejection, Modules,
-};
-use quorate_core::state::{Fault, Order, StateView as _, Visit};
+use quorate_core::module::ModuleHash;
+use quorate_core::state::{Order, StateView as _, Visit};
 use quorate_core::{keys, query, stored_modules};
 use quorate_engine::Diagnostic;
 use quorate_node::modules::{
@@ -288,52 +286,15 @@ async fn module_that_one_node_rejects_is_not_activated() {
     let mut cluster = tally_cluster().await;
     let follower = cluster.follower(cluster.leader().await);
     let disk = cluster.stop_node(follower).await;
-    let started = cluster.try_start_node(follower, disk, |setup| {
-        let modules = Arc::clone(&setup.environment.modules);
-        setup.environment.modules = Arc::new(StrictModules(modules));
-    });
-    started.await.unwrap();
+    let faults = Arc::new(ModuleFaults::default());
+    *faults.rejected_code.lock().unwrap() = Some(Tally::second().wasm());
+    cluster.try_start_node(follower, disk, |setup| setup.inject(&faults)).await.unwrap();
     let error = deploy(&at_leader(&cluster).await, &Tally::second()).await.unwrap_err();
     let Error::NodeRejects { node, code, .. } = &error else {
         panic!("{error}");
     };
     assert_eq!((*node, &**code), (follower, "module-strict"));
     assert_eq!(active_module(leader(&cluster).await), hash(&Tally::new(1, 1)));
-}
-
-/// Rejects version 2 of the module, like a release with other rules.
-#[derive(Debug)]
-struct StrictModules(Arc<dyn Modules>);
-
-impl Modules for StrictModules {
-    fn load(
-        &self,
-        hash: ModuleHash,
-        code: &[u8],
-        limits: &ModuleLimits,
-    ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
-        if code == Tally::second().wasm() {
-            let detail = "not allowed".to_owned();
-            return Ok(Err(ModuleRejection { code: "module-strict", detail }));
-        }
-        self.0.load(hash, code, limits)
-    }
-
-    fn is_loaded(&self, hash: ModuleHash) -> bool {
-        self.0.is_loaded(hash)
-    }
-
-    fn level_max(&self) -> u32 {
-        self.0.level_max()
-    }
-
-    fn instantiate(
-        &self,
-        hash: ModuleHash,
-        limits: &ModuleLimits,
-    ) -> Result<Box<dyn Instance>, Fault> {
-        self.0.instantiate(hash, limits)
-    }
 }
 
 #[tokio::test(start_paused = true)]

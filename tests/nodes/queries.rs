@@ -9,7 +9,7 @@ use memory::{ClientConnection, Cluster, Host, KV, done, get, set, value};
 use quorate_core::query;
 use quorate_core::stored_modules;
 use quorate_engine::{Config, Engine};
-use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
+use quorate_protocol::v2::{ClientMessage, Consistency, Outcome};
 use quorate_storage::memory_disk::MemoryDisk;
 use tokio::time::sleep;
 
@@ -17,10 +17,7 @@ const CONSISTENCIES: [Consistency; 2] = [Consistency::Linearizable, Consistency:
 
 pub(crate) async fn query(client: &mut ClientConnection, consistency: Consistency) -> Outcome {
     client.send(ClientMessage::Query { correlation: 1, consistency, payload: get("a") }).await;
-    match client.next().await {
-        ServerMessage::QueryResponse { outcome, .. } => outcome,
-        other => panic!("not a response: {other:?}"),
-    }
+    client.answer().await.1
 }
 
 #[tokio::test(start_paused = true)]

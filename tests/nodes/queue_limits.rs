@@ -4,10 +4,10 @@
 
 use crate::memory;
 
-use memory::{ClientConnection, Cluster, Host, done, get, set};
+use memory::{ClientConnection, Cluster, Host, done, get, linearizable_query, set};
 use quorate_protocol::RequestId;
 use quorate_protocol::limits::SESSION_PENDING_MAX;
-use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, ServerMessage};
+use quorate_protocol::v2::{ClientMessage, Outcome, ServerMessage};
 use quorate_storage::memory_disk::MemoryDisk;
 
 #[tokio::test(start_paused = true)]
@@ -17,8 +17,7 @@ async fn commands_of_all_sessions_are_limited_in_bytes() {
     const SESSIONS: usize = 48;
     const COMMANDS: u64 = 4;
     let value = "v".repeat(900_000);
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut quiet = host.connect().await;
+    let (host, mut quiet) = Host::with_client().await;
     quiet.create().await;
     let mut flooding = Vec::new();
     for _ in 0..SESSIONS {
@@ -72,11 +71,7 @@ async fn queries_of_all_sessions_are_limited_in_bytes() {
     // Each session is within its limit. Together, the queries exceed the limit of 64 MiB.
     const SESSIONS: usize = 24;
     const QUERIES: u64 = 4;
-    let query = |correlation, key: &str| ClientMessage::Query {
-        correlation,
-        consistency: Consistency::Linearizable,
-        payload: get(key),
-    };
+    let query = |correlation, key: &str| linearizable_query(correlation, get(key));
     let long = "k".repeat(900_000);
     let host = Host::start(MemoryDisk::new()).await;
     let mut flooding = Vec::new();
@@ -94,10 +89,7 @@ async fn queries_of_all_sessions_are_limited_in_bytes() {
     for client in &mut flooding {
         let mut answered = Vec::new();
         for _ in 1..=QUERIES {
-            let ServerMessage::QueryResponse { correlation, outcome, .. } = client.next().await
-            else {
-                panic!("no answer to a query")
-            };
+            let (correlation, outcome) = client.answer().await;
             refused += usize::from(matches!(outcome, Outcome::Overloaded { .. }));
             answered.push(correlation);
         }
@@ -222,15 +214,7 @@ async fn commands_of_all_sessions_are_limited_in_number() {
 }
 
 fn query(correlation: u64) -> ClientMessage {
-    ClientMessage::Query { correlation, consistency: Consistency::Linearizable, payload: get("a") }
-}
-
-/// Receives a response to a query. Returns its correlation and outcome.
-async fn response(client: &mut ClientConnection) -> (u64, Outcome) {
-    match client.next().await {
-        ServerMessage::QueryResponse { correlation, outcome, .. } => (correlation, outcome),
-        other => panic!("no answer to a query: {other:?}"),
-    }
+    linearizable_query(correlation, get("a"))
 }
 
 #[tokio::test(start_paused = true)]
@@ -253,12 +237,12 @@ async fn queries_are_limited_in_number() {
     }
     // This session has reached its own limit. All sessions together may have one more query.
     asking[0].send(query(PENDING_MAX + 1)).await;
-    let (refused, outcome) = response(&mut asking[0]).await;
+    let (refused, outcome) = asking[0].answer().await;
     assert!(refused == PENDING_MAX + 1 && is_overloaded(&outcome));
     // Now the common limit is reached.
     other.send(query(1)).await;
     other.settle().await;
     other.send(query(2)).await;
-    let (refused, outcome) = response(&mut other).await;
+    let (refused, outcome) = other.answer().await;
     assert!(refused == 2 && is_overloaded(&outcome), "{outcome:?}");
 }

@@ -4,12 +4,9 @@ use crate::memory;
 
 use std::time::Duration;
 
-use memory::{Host, done, get, notification, set, value, watch};
+use memory::{Host, done, get, linearizable_query, notification, rejection, set, value, watch};
 use quorate_protocol::RequestId;
-use quorate_protocol::v2::{
-    ClientMessage, Consistency, ReceivedRequest, RejectReason, ServerMessage,
-};
-use quorate_storage::memory_disk::MemoryDisk;
+use quorate_protocol::v2::{ClientMessage, ReceivedRequest, RejectReason, ServerMessage};
 
 /// Watches a key, and changes it.
 async fn watch_changes(client: &mut memory::ClientConnection, changes: u64) {
@@ -31,8 +28,7 @@ async fn watch_changes(client: &mut memory::ClientConnection, changes: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn requests_arrive_in_order_and_are_acknowledged_together() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     client.create().await;
     watch_changes(&mut client, 30).await;
     let mut last = 1;
@@ -65,14 +61,12 @@ async fn requests_arrive_in_order_and_are_acknowledged_together() {
 
 #[tokio::test(start_paused = true)]
 async fn unacknowledged_requests_are_repeated() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let credentials = client.create_with([1; 16], 60_000).await;
     watch_changes(&mut client, 1).await;
     while !matches!(client.next().await, ServerMessage::ServerRequest { .. }) {}
     client.disconnect().await;
-    let mut client = host.connect().await;
-    client.resume(&credentials).await;
+    let mut client = host.resume(&credentials).await;
     for _ in 0..3 {
         // The first one arrives at once, the others after the retry interval.
         match client.next().await {
@@ -87,49 +81,35 @@ async fn unacknowledged_requests_are_repeated() {
 /// 2.
 #[tokio::test(start_paused = true)]
 async fn client_learns_that_the_cluster_has_older_data() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let credentials = client.create_with([1; 16], 60_000).await;
     watch_changes(&mut client, 0).await;
     assert_eq!(client.call(3, get("k")).await, value("0"));
     let disk = host.stop().await;
     let old = disk.copy();
     let host = Host::start(disk).await;
-    let mut client = host.connect().await;
-    client.resume(&credentials).await;
+    let mut client = host.resume(&credentials).await;
     let received = change(&mut client, 4, "old").await;
     host.stop().await;
 
     let host = Host::start(old).await;
     let mut client = host.connect().await;
-    let resume_with = |received| ClientMessage::ContinueSession {
-        session: credentials.session,
-        secret: credentials.secret,
-        nonce: memory::nonce(2),
-        received,
-    };
     // Before the cluster sends another request 2.
-    client.send(resume_with(Some(received))).await;
-    assert_history_lost(client.next().await);
-    let mut other = host.connect().await;
-    other.resume(&credentials).await;
+    client.send(credentials.continuation(Some(received))).await;
+    assert_eq!(rejection(client.next().await), RejectReason::HistoryLost);
+    let mut other = host.resume(&credentials).await;
     // The new request needs another timestamp.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let new = change(&mut other, 4, "new").await;
     assert_eq!(new.request, received.request);
     for (received, is_known) in [(received, false), (new, true)] {
         let mut client = host.connect().await;
-        client.send(resume_with(Some(received))).await;
+        client.send(credentials.continuation(Some(received))).await;
         match client.next().await {
             ServerMessage::SessionContinued { .. } if is_known => {}
-            answer => assert_history_lost(answer),
+            answer => assert_eq!(rejection(answer), RejectReason::HistoryLost),
         }
     }
-}
-
-fn assert_history_lost(answer: ServerMessage) {
-    let ServerMessage::SessionRejected { reason, .. } = answer else { panic!("{answer:?}") };
-    assert_eq!(reason, RejectReason::HistoryLost);
 }
 
 /// Changes the watched key, and returns the request.
@@ -148,27 +128,14 @@ async fn change(
 
 #[tokio::test(start_paused = true)]
 async fn queries_see_all_acknowledged_commands() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     client.create().await;
     let before = host.last_entry();
     for round in 1..=20 {
         let text = round.to_string();
         assert_eq!(client.call(round, set("a", &text)).await, done());
-        client
-            .send(ClientMessage::Query {
-                correlation: round,
-                consistency: Consistency::Linearizable,
-                payload: get("a"),
-            })
-            .await;
-        match client.next().await {
-            ServerMessage::QueryResponse { correlation, outcome, .. } => {
-                assert_eq!(correlation, round);
-                assert_eq!(outcome, value(&text));
-            }
-            other => panic!("unexpected: {other:?}"),
-        }
+        client.send(linearizable_query(round, get("a"))).await;
+        assert_eq!(client.answer().await, (round, value(&text)));
     }
     assert_eq!(host.last_entry(), before + 20, "queries need no log entries");
 }

@@ -3,25 +3,18 @@
 use crate::memory;
 
 use memory::{
-    ClientConnection, Cluster, Host, SessionCredentials, admin_address, done, nonce, set, watch,
+    ClientConnection, Cluster, Host, SessionCredentials, admin_address, creation, done, nonce, set,
+    watch,
 };
 use quorate_admin_api::SessionInfo;
 use quorate_node::admin::HttpError;
 use quorate_protocol::v1;
-use quorate_protocol::v2::{ClientMessage, RejectReason, ServerMessage, SessionCloseReason};
-use quorate_protocol::{Capabilities, CreationKey, SessionId};
+use quorate_protocol::v2::{RejectReason, ServerMessage, SessionCloseReason};
+use quorate_protocol::{Capabilities, SessionId};
 use quorate_storage::memory_disk::MemoryDisk;
 
 async fn create_with_capability(client: &mut ClientConnection, key: u8) -> SessionId {
-    let capabilities = [("role".to_owned(), "worker".to_owned())];
-    client
-        .send(ClientMessage::CreateSession {
-            nonce: nonce(1),
-            creation_key: CreationKey([key; 16]),
-            timeout_ms: 5_000,
-            capabilities: Capabilities(capabilities.into()),
-        })
-        .await;
+    client.send(creation([key; 16], 5_000, &[("role", "worker")])).await;
     match client.next().await {
         ServerMessage::SessionCreated { session, .. } => session,
         other => panic!("the session is not created: {other:?}"),
@@ -81,8 +74,7 @@ async fn sessions_are_listed_in_pages_by_id() {
 
 #[tokio::test(start_paused = true)]
 async fn session_is_shown_with_its_commands_and_requests() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let session = create_with_capability(&mut client, 1).await;
     // The client watches the key, so it gets a request for its own command. It does not acknowledge
     // it.
@@ -126,8 +118,7 @@ async fn session_is_shown_with_its_commands_and_requests() {
 
 #[tokio::test(start_paused = true)]
 async fn closed_session_is_gone_and_its_client_is_told() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let credentials = client.create().await;
     let mut other = host.connect().await;
     other.create().await;
@@ -146,8 +137,7 @@ async fn closed_session_is_gone_and_its_client_is_told() {
 
 #[tokio::test(start_paused = true)]
 async fn version_1_client_of_a_closed_session_is_told_that_it_expired() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     client
         .send_v1(v1::ClientMessage::CreateSession {
             capabilities: Capabilities([("version".to_owned(), "1".to_owned())].into()),
@@ -170,18 +160,10 @@ async fn version_1_client_of_a_closed_session_is_told_that_it_expired() {
 
 #[tokio::test(start_paused = true)]
 async fn session_that_its_client_just_continued_is_not_closed() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let credentials = client.create().await;
     let mut newer = host.connect().await;
-    newer
-        .send(ClientMessage::ContinueSession {
-            session: credentials.session,
-            secret: credentials.secret,
-            nonce: nonce(2),
-            received: None,
-        })
-        .await;
+    newer.send(credentials.continuation(None)).await;
     // The gateway proposes to continue the session. The entry is applied after the close is
     // proposed.
     tokio::task::yield_now().await;

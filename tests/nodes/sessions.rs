@@ -4,7 +4,7 @@ use crate::memory;
 
 use std::time::Duration;
 
-use memory::{Cluster, Host, done, get, nonce, set, value};
+use memory::{Cluster, Host, SessionCredentials, done, get, nonce, rejection, set, value};
 use quorate_protocol::v2::{
     ClientMessage, Outcome, RejectReason, ServerMessage, SessionCloseReason,
 };
@@ -14,14 +14,10 @@ use quorate_storage::memory_disk::MemoryDisk;
 
 #[tokio::test(start_paused = true)]
 async fn command_without_a_session_closes_the_connection() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let before = host.last_entry();
     client.command(1, set("a", "1")).await;
-    assert_eq!(
-        client.next().await,
-        ServerMessage::SessionClosed { reason: SessionCloseReason::SessionError, leader: None }
-    );
+    client.expect_close(SessionCloseReason::SessionError).await;
     assert_eq!(client.frame().await, None);
     assert_eq!(host.last_entry(), before);
 }
@@ -56,32 +52,22 @@ async fn unknown_session_is_rejected_without_a_log_entry() {
 #[tokio::test(start_paused = true)]
 async fn guesses_of_session_ids_are_limited() {
     const GUESSES: u32 = 20_000;
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut owner = host.connect().await;
+    let (host, mut owner) = Host::with_client().await;
     let credentials = owner.create().await;
     assert_eq!(owner.call(1, set("a", "1")).await, done());
     let before = host.last_entry();
     let guess = |n: u32| {
         let mut session = credentials.session;
         session.0[..4].copy_from_slice(&n.to_be_bytes());
-        ClientMessage::ContinueSession {
-            session,
-            secret: credentials.secret,
-            nonce: nonce(5),
-            received: None,
-        }
+        SessionCredentials { session, ..credentials.clone() }.continuation(None)
     };
     let (mut expired, mut overloaded) = (0, 0);
     for n in 0..GUESSES {
         let mut client = host.connect().await;
-        client.send(guess(n)).await;
-        match client.next().await {
-            ServerMessage::SessionRejected { reason, .. } => match reason {
-                RejectReason::SessionExpired => expired += 1,
-                RejectReason::Overloaded => overloaded += 1,
-                other => panic!("{other:?}"),
-            },
-            other => panic!("not rejected: {other:?}"),
+        match rejection(client.ask(guess(n)).await) {
+            RejectReason::SessionExpired => expired += 1,
+            RejectReason::Overloaded => overloaded += 1,
+            other => panic!("{other:?}"),
         }
         client.disconnect().await;
     }
@@ -93,39 +79,26 @@ async fn guesses_of_session_ids_are_limited() {
     // The limit is for one second.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let mut client = host.connect().await;
-    client.send(guess(u32::MAX)).await;
-    assert!(matches!(
-        client.next().await,
-        ServerMessage::SessionRejected { reason: RejectReason::SessionExpired, .. }
-    ));
+    assert_eq!(rejection(client.ask(guess(u32::MAX)).await), RejectReason::SessionExpired);
 }
 
 #[tokio::test(start_paused = true)]
 async fn wrong_secret_is_rejected_and_does_not_disturb_the_session() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut owner = host.connect().await;
+    let (host, mut owner) = Host::with_client().await;
     let credentials = owner.create().await;
     assert!(!credentials.secret.is_none());
     for secret in [SessionSecret::NONE, SessionSecret([9; 32])] {
         let mut thief = host.connect().await;
         let mut stolen = credentials.clone();
         stolen.secret = secret;
-        let answer = thief.try_resume(&stolen).await;
-        assert!(
-            matches!(
-                answer,
-                ServerMessage::SessionRejected { reason: RejectReason::SessionExpired, .. }
-            ),
-            "{answer:?}"
-        );
+        assert_eq!(rejection(thief.try_resume(&stolen).await), RejectReason::SessionExpired);
     }
     assert_eq!(owner.call(1, set("a", "1")).await, done());
 }
 
 #[tokio::test(start_paused = true)]
 async fn new_connection_takes_over_the_session() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut older = host.connect().await;
+    let (host, mut older) = Host::with_client().await;
     let credentials = older.create().await;
     assert_eq!(older.call(1, set("a", "1")).await, done());
     let mut newer = host.connect().await;
@@ -135,10 +108,7 @@ async fn new_connection_takes_over_the_session() {
     };
     assert!(generation > credentials.generation);
     assert_eq!(last_executed, RequestId(1));
-    assert_eq!(
-        older.next().await,
-        ServerMessage::SessionClosed { reason: SessionCloseReason::Superseded, leader: None }
-    );
+    older.expect_close(SessionCloseReason::Superseded).await;
     assert_eq!(older.frame().await, None);
     // Commands on the old connection have no effect.
     older.command(2, set("a", "2")).await;
@@ -148,8 +118,7 @@ async fn new_connection_takes_over_the_session() {
 
 #[tokio::test(start_paused = true)]
 async fn repeated_creation_key_returns_the_same_session() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut first = host.connect().await;
+    let (host, mut first) = Host::with_client().await;
     let credentials = first.create_with([7; 16], 0).await;
     let mut second = host.connect().await;
     let again = second.create_with([7; 16], 0).await;
@@ -158,14 +127,12 @@ async fn repeated_creation_key_returns_the_same_session() {
     assert_eq!(host.sessions().await.len(), 1);
     // Only the new secret is valid.
     second.disconnect().await;
-    let mut third = host.connect().await;
-    third.resume(&again).await;
+    host.resume(&again).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn keep_alives_need_no_log_entries() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     client.create().await;
     let before = host.last_entry();
     for timestamp in 0..10_000 {
@@ -177,8 +144,7 @@ async fn keep_alives_need_no_log_entries() {
 
 #[tokio::test(start_paused = true)]
 async fn session_expires_after_its_timeout() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut silent = host.connect().await;
+    let (host, mut silent) = Host::with_client().await;
     let credentials = silent.create_with([1; 16], 10_000).await;
     tokio::time::sleep(Duration::from_millis(9_990)).await;
     assert_eq!(host.sessions().await.len(), 1);
@@ -186,10 +152,7 @@ async fn session_expires_after_its_timeout() {
     // The keep-alive restarted the timeout.
     tokio::time::sleep(Duration::from_millis(9_990)).await;
     assert_eq!(host.sessions().await.len(), 1);
-    assert_eq!(
-        silent.next().await,
-        ServerMessage::SessionClosed { reason: SessionCloseReason::Expired, leader: None }
-    );
+    silent.expect_close(SessionCloseReason::Expired).await;
     assert!(host.sessions().await.is_empty());
     let mut late = host.connect().await;
     let answer = late.try_resume(&credentials).await;
@@ -198,8 +161,7 @@ async fn session_expires_after_its_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn pause_of_the_leader_does_not_expire_sessions() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     client.create_with([1; 16], 5_000).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     // The clock jumps, as after a pause of the process.
@@ -212,8 +174,7 @@ async fn pause_of_the_leader_does_not_expire_sessions() {
 
 #[tokio::test(start_paused = true)]
 async fn commands_and_queries_do_not_keep_a_session_alive() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (_host, mut client) = Host::with_client().await;
     client.create_with([1; 16], 5_000).await;
     let mut request = 0;
     loop {
@@ -258,28 +219,22 @@ async fn many_silent_sessions_all_expire() {
 
 #[tokio::test(start_paused = true)]
 async fn restart_of_the_node_restarts_all_timeouts() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let credentials = client.create_with([1; 16], 10_000).await;
     tokio::time::sleep(Duration::from_secs(9)).await;
     let host = Host::start(host.stop().await).await;
     tokio::time::sleep(Duration::from_secs(9)).await;
-    let mut client = host.connect().await;
-    client.resume(&credentials).await;
+    host.resume(&credentials).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn repeated_close_needs_one_log_entry() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     client.create().await;
     let before = host.last_entry();
     client.send(ClientMessage::CloseSession).await;
     client.send(ClientMessage::CloseSession).await;
-    assert_eq!(
-        client.next().await,
-        ServerMessage::SessionClosed { reason: SessionCloseReason::ClosedByClient, leader: None }
-    );
+    client.expect_close(SessionCloseReason::ClosedByClient).await;
     assert_eq!(client.frame().await, None);
     assert!(host.sessions().await.is_empty());
     assert_eq!(host.last_entry(), before + 1);
@@ -287,8 +242,7 @@ async fn repeated_close_needs_one_log_entry() {
 
 #[tokio::test(start_paused = true)]
 async fn client_can_disconnect_right_after_closing_its_session() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     client.create_with([1; 16], 3_600_000).await;
     client.command(1, set("a", "1")).await;
     client.send(ClientMessage::CloseSession).await;
@@ -303,8 +257,7 @@ async fn client_can_disconnect_right_after_closing_its_session() {
 
 #[tokio::test(start_paused = true)]
 async fn responses_have_the_order_of_the_commands() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (_host, mut client) = Host::with_client().await;
     client.create().await;
     for request in 1..=500 {
         client.command(request, set("a", &request.to_string())).await;
@@ -318,8 +271,7 @@ async fn responses_have_the_order_of_the_commands() {
 
 #[tokio::test(start_paused = true)]
 async fn void_replaces_a_command_that_is_too_large() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (_host, mut client) = Host::with_client().await;
     client.create().await;
     assert_eq!(client.call(1, set("a", "1")).await, done());
     let bytes_max = u32::try_from(quorate_protocol::limits::COMMAND_BYTES_MAX).unwrap();
@@ -334,8 +286,7 @@ async fn void_replaces_a_command_that_is_too_large() {
 
 #[tokio::test(start_paused = true)]
 async fn commands_beyond_the_limit_are_refused_in_order() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (_host, mut client) = Host::with_client().await;
     client.create().await;
     // The commands have 8 MB, and a session may have 4 MiB in the queue.
     let value = "v".repeat(500_000);
@@ -368,8 +319,7 @@ async fn commands_beyond_the_limit_are_refused_in_order() {
 /// Clients send unanswered commands again.
 #[tokio::test(start_paused = true)]
 async fn refused_repetition_does_not_block_later_commands() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (_host, mut client) = Host::with_client().await;
     client.create().await;
     let value = "v".repeat(900_000);
     for request in [1, 2, 3, 4, 1] {
@@ -406,8 +356,7 @@ async fn no_file_holds_a_creation_key() {
 
 #[tokio::test(start_paused = true)]
 async fn second_session_of_a_connection_replaces_the_first() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let first = client.create_with([1; 16], 0).await;
     let second = client.create_with([2; 16], 0).await;
     assert_ne!(first.session, second.session);
@@ -422,8 +371,7 @@ async fn second_session_of_a_connection_replaces_the_first() {
 
 #[tokio::test(start_paused = true)]
 async fn invalid_frame_closes_only_its_connection() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut good = host.connect().await;
+    let (host, mut good) = Host::with_client().await;
     let credentials = good.create().await;
     for frame in [&b""[..], b"zraft", b"zraft\x00\x01", b"zraft\xff\x01", b"GET /"] {
         let mut bad = host.connect().await;
@@ -434,14 +382,12 @@ async fn invalid_frame_closes_only_its_connection() {
     // The session of the closed connection can be continued.
     good.send_frame(b"zraft\x02\xff".to_vec()).await;
     while good.frame().await.is_some() {}
-    let mut client = host.connect().await;
-    client.resume(&credentials).await;
+    host.resume(&credentials).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn connection_without_a_session_is_closed_after_a_minute() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut member = host.connect().await;
+    let (host, mut member) = Host::with_client().await;
     member.create_with([1; 16], 120_000).await;
     let mut idle = host.connect().await;
     tokio::time::sleep(Duration::from_millis(59_900)).await;
@@ -452,8 +398,7 @@ async fn connection_without_a_session_is_closed_after_a_minute() {
 
 #[tokio::test(start_paused = true)]
 async fn too_many_capabilities_are_rejected() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     // The encoder refuses so many capabilities.
     let mut frame = b"zraft\x02\x01".to_vec();
     frame.extend(1_i64.to_be_bytes());
@@ -467,21 +412,13 @@ async fn too_many_capabilities_are_rejected() {
         frame.extend(0_u16.to_be_bytes());
     }
     client.send_frame(frame).await;
-    let answer = client.next().await;
-    assert!(
-        matches!(
-            answer,
-            ServerMessage::SessionRejected { reason: RejectReason::InvalidCapabilities, .. }
-        ),
-        "{answer:?}"
-    );
+    assert_eq!(rejection(client.next().await), RejectReason::InvalidCapabilities);
     assert!(host.sessions().await.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn node_without_its_log_refuses_to_start() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     client.create().await;
     let disk = host.stop().await;
     let without_log = MemoryDisk::new();

@@ -10,12 +10,10 @@ use quorate_core::state::{Order, StateView, Visit};
 use quorate_guest::SessionId;
 use quorate_protocol::v2::ServerMessage;
 use quorate_sim::{Failure, Refusal, Sim};
-use quorate_storage::memory_disk::MemoryDisk;
 
 #[tokio::test(start_paused = true)]
 async fn simulator_continues_with_a_snapshot_of_a_node() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let credentials = client.create_with([1; 16], 600_000).await;
     for request in 1..=50 {
         let key = format!("key {request}");

@@ -16,8 +16,7 @@ use quorate_storage::memory_disk::MemoryDisk;
 
 #[tokio::test(start_paused = true)]
 async fn request_ids_begin_at_0_and_may_have_gaps() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (_host, mut client) = Host::with_client().await;
     create(&mut client).await;
     for id in [0, 3, 1, 2, 7] {
         request(&client, id, 0, set("a", &id.to_string())).await;
@@ -29,8 +28,7 @@ async fn request_ids_begin_at_0_and_may_have_gaps() {
 
 #[tokio::test(start_paused = true)]
 async fn repeated_request_gets_its_response_until_it_is_evicted() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let session = create(&mut client).await;
     request(&client, 1, 1, set("a", "1")).await;
     let first = client.frame().await.unwrap();
@@ -61,8 +59,7 @@ async fn repeated_request_gets_its_response_until_it_is_evicted() {
 
 #[tokio::test(start_paused = true)]
 async fn query_needs_no_log_entry() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     create(&mut client).await;
     request(&client, 1, 1, set("a", "1")).await;
     response(&mut client, 1).await;
@@ -83,8 +80,7 @@ async fn query_needs_no_log_entry() {
 
 #[tokio::test(start_paused = true)]
 async fn watcher_gets_ten_requests_until_it_acknowledges_them() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut watcher = host.connect().await;
+    let (host, mut watcher) = Host::with_client().await;
     let session = create(&mut watcher).await;
     request(&watcher, 0, 0, watch("k")).await;
     response(&mut watcher, 0).await;
@@ -119,8 +115,7 @@ async fn watcher_gets_ten_requests_until_it_acknowledges_them() {
 /// zio-raft's clients stop at `SessionError`, but continue after `NotLeaderAnymore`.
 #[tokio::test(start_paused = true)]
 async fn client_without_a_session_is_told_the_leader_and_can_continue() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let session = create(&mut client).await;
     let mut other = host.connect().await;
     request(&other, 0, 0, get("a")).await;
@@ -188,8 +183,7 @@ async fn unknown_session_is_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn closed_session_cannot_be_continued() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (host, mut client) = Host::with_client().await;
     let session = create(&mut client).await;
     client.send_v1(ClientMessage::CloseSession { reason: ClientCloseReason::ClientShutdown }).await;
     assert_eq!(client.frame().await, None);
@@ -200,9 +194,11 @@ async fn closed_session_cannot_be_continued() {
 
 #[tokio::test(start_paused = true)]
 async fn connection_uses_one_version() {
-    let host = Host::start(MemoryDisk::new()).await;
-    let mut client = host.connect().await;
+    let (_host, mut client) = Host::with_client().await;
     create(&mut client).await;
     client.send(quorate_protocol::v2::ClientMessage::KeepAlive { timestamp: 1 }).await;
-    while client.frame().await.is_some() {}
+    let closed =
+        ServerMessage::SessionClosed { reason: SessionCloseReason::SessionError, leader: None };
+    assert_eq!(client.next_v1().await, closed);
+    assert_eq!(client.frame().await, None);
 }

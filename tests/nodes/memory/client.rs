@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use quorate_gateway::client_socket::{Caller, ClientSocketEvent, ConnectionId};
-use quorate_protocol::v2::{ClientMessage, Outcome, ServerMessage};
+use quorate_protocol::v2::{
+    ClientMessage, Consistency, Outcome, ReceivedRequest, RejectReason, ServerMessage,
+    SessionCloseReason,
+};
 use quorate_protocol::{
     Capabilities, CreationKey, Generation, Nonce, RequestId, SessionId, SessionSecret, v1,
 };
@@ -32,6 +35,32 @@ pub struct SessionCredentials {
     pub session: SessionId,
     pub secret: SessionSecret,
     pub generation: Generation,
+}
+
+impl SessionCredentials {
+    /// Returns the message that continues the session.
+    pub fn continuation(&self, received: Option<ReceivedRequest>) -> ClientMessage {
+        let Self { session, secret, .. } = *self;
+        ClientMessage::ContinueSession { session, secret, nonce: nonce(2), received }
+    }
+}
+
+/// Returns the message that creates a session. A timeout of 0 means the default.
+pub fn creation(key: [u8; 16], timeout_ms: u32, capabilities: &[(&str, &str)]) -> ClientMessage {
+    let capabilities = capabilities.iter().map(|&(key, value)| (key.to_owned(), value.to_owned()));
+    let (creation_key, capabilities) = (CreationKey(key), Capabilities(capabilities.collect()));
+    ClientMessage::CreateSession { nonce: nonce(1), creation_key, timeout_ms, capabilities }
+}
+
+pub fn linearizable_query(correlation: u64, payload: Vec<u8>) -> ClientMessage {
+    ClientMessage::Query { correlation, consistency: Consistency::Linearizable, payload }
+}
+
+/// Returns the reason for which a session was rejected.
+#[track_caller]
+pub fn rejection(answer: ServerMessage) -> RejectReason {
+    let ServerMessage::SessionRejected { reason, .. } = answer else { panic!("{answer:?}") };
+    reason
 }
 
 pub fn nonce(n: i64) -> Nonce {
@@ -90,6 +119,17 @@ impl ClientConnection {
         ServerMessage::decode(&frame).unwrap()
     }
 
+    /// Sends a message, and receives the next one.
+    pub async fn ask(&mut self, message: ClientMessage) -> ServerMessage {
+        self.send(message).await;
+        self.next().await
+    }
+
+    /// Checks that the next message ends the session for this reason, and names no leader.
+    pub async fn expect_close(&mut self, reason: SessionCloseReason) {
+        assert_eq!(self.next().await, ServerMessage::SessionClosed { reason, leader: None });
+    }
+
     pub async fn next_v1(&mut self) -> v1::ServerMessage {
         let frame = self.frame().await.expect("the connection is open");
         v1::ServerMessage::decode(&frame).unwrap()
@@ -120,14 +160,7 @@ impl ClientConnection {
 
     /// Creates a session. A timeout of 0 means the default.
     pub async fn create_with(&mut self, key: [u8; 16], timeout_ms: u32) -> SessionCredentials {
-        self.send(ClientMessage::CreateSession {
-            nonce: nonce(1),
-            creation_key: CreationKey(key),
-            timeout_ms,
-            capabilities: Capabilities::default(),
-        })
-        .await;
-        match self.next().await {
+        match self.ask(creation(key, timeout_ms, &[])).await {
             ServerMessage::SessionCreated { session, secret, generation, .. } => {
                 SessionCredentials { session, secret, generation }
             }
@@ -143,14 +176,7 @@ impl ClientConnection {
     }
 
     pub async fn try_resume(&mut self, credentials: &SessionCredentials) -> ServerMessage {
-        self.send(ClientMessage::ContinueSession {
-            session: credentials.session,
-            secret: credentials.secret,
-            nonce: nonce(2),
-            received: None,
-        })
-        .await;
-        self.next().await
+        self.ask(credentials.continuation(None)).await
     }
 
     pub async fn resume(&mut self, credentials: &SessionCredentials) {
@@ -172,6 +198,14 @@ impl ClientConnection {
         match self.next().await {
             ServerMessage::CommandResponse { request, outcome, .. } => (request.0, outcome),
             other => panic!("not a response: {other:?}"),
+        }
+    }
+
+    /// Receives the next answer to a query. Returns its correlation and outcome.
+    pub async fn answer(&mut self) -> (u64, Outcome) {
+        match self.next().await {
+            ServerMessage::QueryResponse { correlation, outcome, .. } => (correlation, outcome),
+            other => panic!("no answer to a query: {other:?}"),
         }
     }
 

@@ -15,6 +15,8 @@ pub struct ModuleFaults {
     pub panic_text: Mutex<Option<&'static [u8]>>,
     /// Calls whose input ends with the first text get the second text instead.
     pub replaced_input: Mutex<Option<[&'static [u8]; 2]>>,
+    /// This module is rejected, as by a release with other rules.
+    pub rejected_code: Mutex<Option<Vec<u8>>>,
     /// Number of instantiations that fail.
     pub instance_faults: AtomicU32,
     /// Number of compilations that fail.
@@ -54,6 +56,10 @@ impl Modules for FaultyModules {
     ) -> Result<Result<Manifest, ModuleRejection>, Fault> {
         if ModuleFaults::take_one(&self.faults.compile_faults) {
             return Err(Fault::new("out of memory for the compiler"));
+        }
+        if self.faults.rejected_code.lock().unwrap().as_deref() == Some(code) {
+            let detail = "not allowed".to_owned();
+            return Ok(Err(ModuleRejection { code: "module-strict", detail }));
         }
         self.modules.load(hash, code, limits)
     }

@@ -33,7 +33,9 @@ use quorate_storage::memory_disk::MemoryDisk;
 pub use quorate_tests::kv::{delete, get, notification, set, watch};
 use quorate_tests::tally::Tally;
 
-pub use client::{ClientConnection, SessionCredentials, nonce};
+pub use client::{
+    ClientConnection, SessionCredentials, creation, linearizable_query, nonce, rejection,
+};
 pub use client_socket::ClientPort;
 pub use cluster::{Cluster, NODES};
 use faults::FaultyModules;
@@ -112,6 +114,13 @@ impl Host {
         Self::start_with(disk, |_| ()).await.unwrap()
     }
 
+    /// Like [`Host::start`], with an empty disk. Also returns a connection that has no session yet.
+    pub async fn with_client() -> (Self, ClientConnection) {
+        let host = Self::start(MemoryDisk::new()).await;
+        let client = host.connect().await;
+        (host, client)
+    }
+
     /// Like [`Host::start`], with changes to the setup.
     pub async fn start_with(
         disk: MemoryDisk,
@@ -168,6 +177,13 @@ impl Host {
 
     pub async fn connect(&self) -> ClientConnection {
         self.clients.connect_as(None).await
+    }
+
+    /// Continues a session on a new connection.
+    pub async fn resume(&self, credentials: &SessionCredentials) -> ClientConnection {
+        let mut client = self.connect().await;
+        client.resume(credentials).await;
+        client
     }
 
     /// Returns the index of the first entry in the log.

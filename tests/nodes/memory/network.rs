@@ -256,6 +256,11 @@ impl Network {
         self.state().calls.get(&(kind as u8)).copied().unwrap_or(0)
     }
 
+    /// Returns true once the response of [`Self::lose_response`] was lost.
+    pub fn has_lost_response(&self) -> bool {
+        self.state().lost_response.is_none()
+    }
+
     pub(super) fn count_call(&self, kind: Kind) {
         *self.state().calls.entry(kind as u8).or_default() += 1;
     }

@@ -6,16 +6,21 @@ use std::time::Duration;
 use quorate_engine::Engine;
 use quorate_gateway as gateway;
 use quorate_gateway::genesis::Genesis;
+use quorate_http::users::UserOptions;
+use quorate_http::{ApiLimits, ApiOptions, SimulatedApi};
 use quorate_node::modules::ModuleLog;
 use quorate_node::{Environment, RaftGroup, Settings, StartError, Timing, Tuning};
 use quorate_raft::types::{Member, NodeId};
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
 use quorate_storage::memory_disk::MemoryDisk;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::transport::MemoryTransport;
 use super::{ClientPort, Host, Listener, Network};
+
+/// Time after which an HTTP API gives up on a request. Many faults last longer.
+pub const ANSWER_TIME: Duration = Duration::from_secs(2);
 
 pub fn raft_address(node: NodeId) -> String {
     format!("10.0.0.{node}:7100")
@@ -130,5 +135,42 @@ impl Host {
             clients: self.clients.clone(),
             http: None,
         }
+    }
+
+    /// Starts an HTTP API, which reaches the leader through `transport`. Also returns its signal to stop.
+    pub fn http_api(
+        &self,
+        transport: Arc<dyn quorate_client::Transport>,
+        change: impl FnOnce(&mut ApiOptions),
+    ) -> (SimulatedApi, watch::Sender<bool>) {
+        let Self { group, driver, metrics, .. } = self;
+        let (stop, stopping) = watch::channel(false);
+        let mut options = ApiOptions {
+            address: ([127, 0, 0, 1], 0).into(),
+            own_name: "localhost".to_owned(),
+            origins: Vec::new(),
+            clients: Arc::new(|_| Ok(None)),
+            users: UserOptions { accepts_test_users: true, ..UserOptions::default() },
+            tls: None,
+            limits: ApiLimits::new(32),
+            live_queries_max: 1000,
+            metrics: Arc::clone(metrics),
+            stopping,
+        };
+        change(&mut options);
+        let cluster = quorate_http::Cluster {
+            driver: driver.clone(),
+            consensus: group.consensus().clone(),
+            converter: group.converter().clone(),
+            queries: group.queries().clone(),
+            live_queries: group.live_queries().clone(),
+            state: group.state().clone(),
+            apply_status: Arc::clone(group.apply_status()),
+            lost_majority: group.lost_majority(),
+            key: None,
+            local_connections: None,
+            transport: Some(transport),
+        };
+        (SimulatedApi::new(options, cluster, ANSWER_TIME), stop)
     }
 }

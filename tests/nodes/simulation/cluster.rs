@@ -183,7 +183,7 @@ impl Cluster {
         };
         self.trace.event(name, format_args!("started at {}", host.address));
         self.invariants.watch(id, &driver, &host.group);
-        let http = NodeApi::start(id, &driver, &host.group, &self.network, &self.trace);
+        let http = NodeApi::start(id, &host, &self.network, &self.trace);
         self.network.attach(&host.address, Listener { http: Some(http.api()), ..host.listener() });
         let node = self.nodes.get_mut(&id).expect("a node of the cluster");
         node.running = Some(Running { host, http });

@@ -106,7 +106,10 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     // No more faults: all clients must end, the members must be as planned, and all nodes must become
     // equal.
     trace.event("run", "no more faults");
-    wait_for_answers(&history, &trace).await;
+    // The faults may have kept the cluster from serving for almost the whole run.
+    let (deadline, few) =
+        (Instant::now() + STEP_TIME_MAX, "liveness: the clients get too few answers");
+    require(&trace, deadline, few, || history.has_enough_answers()).await;
     stop.send_replace(true);
     let mut ended = Vec::new();
     for worker in workers {
@@ -128,13 +131,11 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     last.map_or_else(String::new, |final_state| history.check(&final_state).to_string())
 }
 
-/// Lets the clients go on until they have enough answers. The faults may have kept the cluster from
-/// serving for almost the whole run.
-async fn wait_for_answers(history: &History, trace: &Trace) {
-    let deadline = Instant::now() + STEP_TIME_MAX;
-    while !history.has_enough_answers() {
+/// Waits for a condition. Reports a violation if it does not hold at the deadline.
+async fn require(trace: &Trace, deadline: Instant, violation: &str, holds: impl Fn() -> bool) {
+    while !holds() {
         if Instant::now() > deadline {
-            return trace.violation("liveness: the clients get too few answers");
+            return trace.violation(violation);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -185,26 +186,16 @@ async fn read_final_state(
         worker.check_session().await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    while !subscriber.has_received(broadcasts) {
-        if Instant::now() > deadline {
-            trace.violation("requests: the HTTP stream does not have all of them");
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let missing = "requests: the HTTP stream does not have all of them";
+    require(trace, deadline, missing, || subscriber.has_received(broadcasts)).await;
     subscriber.stop();
     // The longest timer has four seconds. Replicated time runs up to 10 % slower than the clocks
     // after it was ahead of them.
     tokio::time::sleep(Duration::from_secs(10)).await;
     let total = worker.command(Action::Add(1)).await;
     let deadline = Instant::now() + STEP_TIME_MAX;
-    while watchers.iter().any(|watcher| total.is_some_and(|total| watcher.total() < total)) {
-        if Instant::now() > deadline {
-            trace.violation("live: a stream does not get the last change");
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let is_current = || watchers.iter().all(|it| total.is_none_or(|total| it.total() >= total));
+    require(trace, deadline, "live: a stream does not get the last change", is_current).await;
     drop(watchers);
     let final_state = worker.final_state().await;
     if final_state.is_none() {

@@ -9,8 +9,8 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::ANSWER_TIME;
 use super::connection::{Failure, Request, Response};
+use crate::memory::start::ANSWER_TIME;
 use crate::simulation::history::Outcome;
 use crate::simulation::model::{Action, Query};
 use crate::simulation::randomness::generator;
