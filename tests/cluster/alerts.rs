@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, Settings, skipped, wait_for};
+use quorate_tests::{Cluster, Process, Settings, skipped, wait_for};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -19,15 +19,10 @@ const RULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/prometheu
 const PROBE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/probe.wasm");
 const POISON: &str = "the-poison";
 
-fn has_tools(tools: &[&str]) -> bool {
-    let missing = tools.iter().find(|tool| Command::new(tool).arg("--version").output().is_err());
-    missing.inspect(|tool| skipped(format!("alerts: {tool} is not installed"))).is_none()
-}
-
 #[test]
-fn every_rule_is_documented_and_passes_its_test() {
+fn every_rule_is_documented_and_has_a_test() {
     let tests = Path::new(RULES).with_file_name("alerts_test.yml");
-    let (rules, tested) = (fs::read_to_string(RULES).unwrap(), fs::read_to_string(&tests).unwrap());
+    let (rules, tested) = (fs::read_to_string(RULES).unwrap(), fs::read_to_string(tests).unwrap());
     for alert in rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")) {
         assert!(tested.contains(alert), "{alert} has no test");
         assert!(
@@ -35,13 +30,17 @@ fn every_rule_is_documented_and_passes_its_test() {
             "{alert} is not documented"
         );
     }
-    if has_tools(&["promtool"]) {
-        succeeds(Command::new("promtool").args(["test", "rules"]).arg(tests));
-    }
+}
+
+#[test]
+#[ignore = "soak"]
+fn rules_pass_their_tests() {
+    let tests = Path::new(RULES).with_file_name("alerts_test.yml");
+    succeeds(Command::new("promtool").args(["test", "rules"]).arg(tests));
 }
 
 struct Prometheus {
-    process: Child,
+    _process: Process,
     url: String,
     _directory: TempDir,
 }
@@ -59,8 +58,8 @@ impl Prometheus {
         let mut command = Command::new("prometheus");
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
         command.arg(format!("--web.listen-address={address}")).current_dir(&directory);
-        let process = command.stderr(Stdio::null()).spawn().unwrap();
-        Self { process, url: format!("http://{address}"), _directory: directory }
+        let process = Process::spawn(command.stderr(Stdio::null()));
+        Self { _process: process, url: format!("http://{address}"), _directory: directory }
     }
 
     /// Returns the values of a label in the result of a query.
@@ -96,13 +95,6 @@ impl Prometheus {
     }
 }
 
-impl Drop for Prometheus {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 fn job(name: &str, cluster: &Cluster) -> Value {
     let targets: Vec<_> = cluster.ids().into_iter().map(|id| cluster.admin_address(id)).collect();
     json!({ "job_name": name, "static_configs": [{ "targets": targets }] })
@@ -112,9 +104,6 @@ fn job(name: &str, cluster: &Cluster) -> Value {
 #[tokio::test]
 #[ignore = "soak"]
 async fn alerts_fire_the_first_time_that_their_cause_occurs() {
-    if !has_tools(&["prometheus", "promtool", "faketime"]) {
-        return;
-    }
     let Some(disk) = SmallDisk::mount() else {
         return skipped("alerts: this process may not mount");
     };

@@ -10,8 +10,18 @@ use quorate_client::protocol::v2::{ClientMessage, ServerMessage};
 use quorate_client::{
     Client, ClientBuilder, NodeConnection, Transport, TransportError, ZmqTransport,
 };
-use quorate_tests::DEADLINE;
+use quorate_tests::{Cluster, DEADLINE};
 use tokio::sync::{mpsc, watch};
+
+/// Connects a client whose messages the test can count and block.
+pub(crate) async fn watched_client(
+    cluster: &Cluster,
+    session_timeout: Duration,
+) -> (Client, TestTransport) {
+    let transport = TestTransport::default();
+    let builder = client(cluster.endpoints()).session_timeout(session_timeout);
+    (builder.transport(transport.clone()).connect().await.unwrap(), transport)
+}
 
 /// Returns a client that sends unanswered messages again after 2 s, until [`DEADLINE`].
 pub(crate) fn client(endpoints: Vec<String>) -> ClientBuilder {

@@ -9,7 +9,7 @@ mod work_command;
 
 use std::process::{Command, Output};
 
-use quorate_tests::Cluster;
+use quorate_tests::{Cluster, succeed};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -61,13 +61,8 @@ pub(crate) fn examples(cluster: &Cluster, verb: &[&str]) -> Vec<String> {
 pub(crate) fn shell(cluster: &Cluster, folder: &TempDir, line: &str) {
     let path = std::env::var("PATH").unwrap_or_default();
     let line = line.replace("quorate ", &format!("quorate {} ", TIMEOUT.join(" ")));
-    let output = Command::new("sh")
-        .args(["-e", "-c", &line])
-        .current_dir(folder)
-        .env("PATH", format!("{}:{path}", cluster.folder().display()))
-        .env("QUORATE_ENDPOINTS", cluster.endpoints().join(","))
-        .output()
-        .unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{line}: {}: {errors}", output.status);
+    let mut shell = Command::new("sh");
+    shell.args(["-e", "-c", &line]).current_dir(folder);
+    shell.env("PATH", format!("{}:{path}", cluster.folder().display()));
+    succeed(shell.env("QUORATE_ENDPOINTS", cluster.endpoints().join(",")));
 }

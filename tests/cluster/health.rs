@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 
 use quorate_core::snapshot::{SeekableSource, SnapshotDecoder};
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, DEADLINE, Settings, wait_for};
+use quorate_tests::{Cluster, DEADLINE, Settings, wait_for, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -55,9 +55,7 @@ async fn lost_majority_is_reported_and_only_a_stale_snapshot_is_saved() {
     assert_eq!(fs::read(&file).unwrap(), b"the last good backup");
 
     let problem = "no majority: 1 of 3 voters answer";
-    wait_for("the leader warns", async || cluster.log(leader).contains(problem).then_some(()))
-        .await
-        .unwrap();
+    wait_until("the leader warns", async || cluster.log(leader).contains(problem)).await;
     assert!(fails(&mut cluster.quorate_command(&["cluster", "status"]), 5).contains(problem));
     let (code, checks) = cluster.get(leader, "/readyz").await.unwrap();
     assert!(code == 503 && checks.contains(problem), "{checks}");

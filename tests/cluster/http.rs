@@ -1,13 +1,12 @@
 //! The HTTP API of a cluster.
 
-use std::io::{BufRead as _, BufReader, Lines};
+use std::io::{BufReader, Lines};
 use std::net::SocketAddr;
-use std::process::ChildStdout;
-use std::process::{Child, Command, Stdio};
+use std::process::{ChildStdout, Command};
 
 use futures::future::join_all;
 use quorate_client::protocol::NodeId;
-use quorate_tests::{Cluster, Settings, wait_for};
+use quorate_tests::{Cluster, Process, Settings, wait_for};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -45,29 +44,17 @@ pub(crate) async fn call(
 
 /// A running `curl -N`.
 struct Reader {
-    curl: Child,
+    _curl: Process,
     lines: Lines<BufReader<ChildStdout>>,
-}
-
-impl Drop for Reader {
-    fn drop(&mut self) {
-        // Fails if the process has ended already.
-        let _ = self.curl.kill();
-        let _ = self.curl.wait();
-    }
 }
 
 impl Reader {
     fn open(cluster: &Cluster, node: NodeId, path: &str, arguments: &[&str]) -> Self {
-        let mut curl = Command::new("curl")
-            .args(["-sN", "-X", "POST", "--max-time", "60"])
-            .args(arguments)
-            .arg(format!("http://{}{path}", cluster.http_address(node)))
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let lines = BufReader::new(curl.stdout.take().unwrap()).lines();
-        Self { curl, lines }
+        let mut curl = Command::new("curl");
+        curl.args(["-sN", "-X", "POST", "--max-time", "60"]).args(arguments);
+        curl.arg(format!("http://{}{path}", cluster.http_address(node)));
+        let (curl, lines) = Process::with_output(&mut curl);
+        Self { _curl: curl, lines }
     }
 
     /// Returns the id and the data of the next event.
@@ -450,9 +437,7 @@ async fn node_that_missed_a_deployment_uses_the_new_module() {
 async fn follower_serves_ten_thousand_streams_beside_calls() {
     const STREAMS: usize = 10_000;
     let maximum = getrlimit(Resource::Nofile).maximum;
-    if maximum.is_some_and(|maximum| maximum < 18_000) {
-        return eprintln!("SKIPPED: the hard limit of file descriptors is below 18 000");
-    }
+    assert!(maximum.is_none_or(|it| it >= 18_000), "the hard limit of file descriptors is too low");
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     // In a debug build, a batch of streams delays heartbeats for longer than the usual timeout of tests.
     let election_timeout = [2, 4].map(std::time::Duration::from_secs);

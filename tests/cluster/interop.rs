@@ -8,29 +8,20 @@ mod generated;
 
 use std::path::Path;
 
-use anyhow::Result;
 use environment::Environment;
-use quorate_tests::{Cluster, Settings, wait_for};
+use quorate_tests::{Cluster, Settings, succeed, wait_until};
 
 /// Runs a script with a new node, and checks the metrics of the node.
-async fn drive(set_up: fn() -> Result<Environment>, driver: &str) {
-    let Some(environment) = Environment::install(set_up, driver) else { return };
+async fn drive(environment: Environment, driver: &str) {
     let settings = Settings { nodes: 1, accept_version_1: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/interop");
     let mut command = environment.command();
     command.arg(folder.join(driver)).arg(cluster.endpoint(leader));
-    let output = tokio::task::spawn_blocking(move || command.output());
-    let output = output.await.unwrap().unwrap();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{driver}: {}: {errors}", output.status);
+    tokio::task::spawn_blocking(move || succeed(&mut command)).await.unwrap();
 
-    wait_for("the session is closed", async || {
-        (cluster.sessions().await.unwrap() == 0).then_some(())
-    })
-    .await
-    .unwrap();
+    wait_until("the session is closed", async || cluster.sessions().await.unwrap() == 0).await;
     // The client used one connection, and neither side closed it early.
     let metrics = cluster.metrics(leader).await.unwrap();
     for (series, expected) in [
@@ -46,22 +37,22 @@ async fn drive(set_up: fn() -> Result<Environment>, driver: &str) {
 
 #[tokio::test]
 async fn libzmq_dealer_completes_a_session() {
-    drive(Environment::python, "dealer.py").await;
+    drive(Environment::python(), "dealer.py").await;
 }
 
 #[tokio::test]
 async fn libzmq_client_completes_a_session() {
-    drive(Environment::node, "client.js").await;
+    drive(Environment::node(), "client.js").await;
 }
 
 #[tokio::test]
 async fn encrypted_libzmq_dealer_exchanges_messages() {
-    curve::drive(Environment::python, "curve.py").await;
+    curve::drive(Environment::python(), "curve.py").await;
 }
 
 #[tokio::test]
 async fn encrypted_libzmq_client_exchanges_messages() {
-    curve::drive(Environment::node, "curve.js").await;
+    curve::drive(Environment::node(), "curve.js").await;
 }
 
 #[tokio::test]

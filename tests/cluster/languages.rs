@@ -4,8 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::Result;
-use quorate_tests::{Profile, quorate_binary};
+use quorate_tests::{quorate, succeed};
 
 use crate::interop::environment::Environment;
 
@@ -14,11 +13,8 @@ const MODULES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules");
 /// Runs the script of the counter in Rust. Returns the result of each step, without the reason of a failure.
 fn results(module: &Path) -> Vec<String> {
     let script = Path::new(MODULES).join("built-in/counter/behaviour.jsonl");
-    let mut command = Command::new(quorate_binary(Profile::current()).unwrap());
-    command.args(["module", "run", "-o", "json", "--script"]).arg(script).arg(module);
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let lines = String::from_utf8(output.stdout).unwrap();
+    let run = ["module", "run", "-o", "json", "--script"];
+    let lines = succeed(quorate().args(run).arg(script).arg(module));
     let steps = lines.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
     let result = |step: serde_json::Value| {
         let outcome = step["outcome"].as_str()?;
@@ -30,8 +26,7 @@ fn results(module: &Path) -> Vec<String> {
 
 /// Builds the module in `folder` with the commands of docs/reference/other-languages.md, and compares it with the
 /// counter in Rust.
-fn check(folder: &str, set_up: fn() -> Result<Environment>, compiler: fn(&Environment) -> Command) {
-    let Some(environment) = Environment::install(set_up, folder) else { return };
+fn check(folder: &str, environment: &Environment, compiler: fn(&Environment) -> Command) {
     let build = tempfile::tempdir().unwrap();
     for file in fs::read_dir(Path::new(MODULES).join("examples").join(folder)).unwrap() {
         let file = file.unwrap().path();
@@ -40,8 +35,7 @@ fn check(folder: &str, set_up: fn() -> Result<Environment>, compiler: fn(&Enviro
         }
     }
     let module = build.path().join("counter.wasm");
-    let output = compiler(&environment).current_dir(&build).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    succeed(compiler(environment).current_dir(&build));
     let expected = results(&Path::new(MODULES).join("prebuilt/counter.wasm"));
     assert!(expected.contains(&"42".to_owned()), "{expected:?}");
     assert_eq!(results(&module), expected);
@@ -50,7 +44,7 @@ fn check(folder: &str, set_up: fn() -> Result<Environment>, compiler: fn(&Enviro
 #[test]
 #[ignore = "soak"]
 fn counter_in_zig_behaves_like_the_counter_in_rust() {
-    check("counter-zig", Environment::zig, |environment| {
+    check("counter-zig", &Environment::zig(), |environment| {
         let arguments = "-m ziglang build-exe counter.zig -target wasm32-freestanding -O ReleaseSmall \
                          -fno-entry -rdynamic --stack 65536 --max-memory=67108864";
         let mut python = environment.command();
@@ -62,7 +56,7 @@ fn counter_in_zig_behaves_like_the_counter_in_rust() {
 #[test]
 #[ignore = "soak"]
 fn counter_in_assemblyscript_behaves_like_the_counter_in_rust() {
-    check("counter-assemblyscript", Environment::assemblyscript, |environment| {
+    check("counter-assemblyscript", &Environment::assemblyscript(), |environment| {
         let mut node = environment.command();
         node.arg(environment.file("node_modules/assemblyscript/bin/asc.js"));
         node

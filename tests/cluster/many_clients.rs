@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::{join_all, try_join_all};
 use quorate_module_counter::CounterCalls;
-use quorate_tests::{Cluster, wait_for};
+use quorate_tests::{Cluster, wait_for, wait_until};
 
 use crate::clients::client;
 
@@ -39,9 +39,7 @@ async fn concurrent_session_handling() {
     }
     drop(clients);
     assert_eq!(cluster.sessions().await.unwrap(), 0);
-    wait_for("all clients are disconnected", async || (connections(&cluster) == 0).then_some(()))
-        .await
-        .unwrap();
+    wait_until("all clients are disconnected", async || connections(&cluster) == 0).await;
     cluster.equal_hash().await.unwrap();
 }
 
@@ -49,13 +47,18 @@ async fn concurrent_session_handling() {
 #[test]
 #[ignore = "soak"]
 fn blocking_client_keeps_its_session_alive() {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut cluster = runtime.block_on(Cluster::start(3)).unwrap();
-    let builder = client(cluster.endpoints()).session_timeout(std::time::Duration::from_secs(1));
+    let builder = client(cluster.endpoints()).session_timeout(TIMEOUT);
     let client = quorate_client::blocking::Client::connect(builder).unwrap();
     client.call_bytes(quorate_tests::kv::watch("a")).unwrap();
-    // Longer than the session timeout.
-    std::thread::sleep(std::time::Duration::from_secs(3));
+    // Wait until a later session with a longer timeout has expired. Nothing runs the tasks of its client.
+    let idle = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let silent = crate::clients::client(cluster.endpoints()).session_timeout(3 * TIMEOUT);
+    let _silent = idle.block_on(silent.connect()).unwrap();
+    let has_expired = async || (cluster.sessions().await.ok()? == 1).then_some(());
+    runtime.block_on(wait_for("the silent session expires", has_expired)).unwrap();
     client.call_bytes(quorate_tests::kv::set("a", "1")).unwrap();
     let mut requests = client.requests().unwrap();
     assert!(client.requests().is_none(), "requests can be taken once");

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_client::{Client, CurveTransport, blocking};
-use quorate_tests::{DEADLINE, Profile, Servers, kv, quorate_binary, skipped};
+use quorate_tests::{DEADLINE, Profile, Servers, kv, quorate_binary, skipped, succeed};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -51,7 +51,7 @@ impl Network {
     }
 
     pub(super) fn run(&self, server: usize, script: &str) -> String {
-        output_of(&mut self.servers.bash(server, script))
+        succeed(&mut self.servers.bash(server, script))
     }
 
     /// Copies the program and a folder with keys and configuration to a server, and starts a node.
@@ -59,12 +59,12 @@ impl Network {
         let program = File::open(&self.program).unwrap();
         let mut copying =
             self.servers.bash(server, "cat > /usr/bin/quorate; chmod +x /usr/bin/quorate");
-        output_of(copying.stdin(program));
+        succeed(copying.stdin(program));
         let files = self.folder.path().join("files");
-        output_of(
+        succeed(
             Command::new("tar").args(["-C", folder, "-cf", "files", "."]).current_dir(&self.folder),
         );
-        output_of(self.servers.bash(server, "tar x").stdin(File::open(files).unwrap()));
+        succeed(self.servers.bash(server, "tar x").stdin(File::open(files).unwrap()));
         self.run(server, START);
     }
 
@@ -81,7 +81,7 @@ impl Network {
             .env("QUORATE", &self.program)
             .env("QUORATE_IDENTITY", "orders/admin")
             .env("QUORATE_ENDPOINTS", endpoints().join(","));
-        serde_json::from_str(&output_of(&mut command)).unwrap()
+        serde_json::from_str(&succeed(&mut command)).unwrap()
     }
 
     /// Adds a node.
@@ -196,13 +196,4 @@ pub(super) fn address(server: usize) -> String {
 /// Returns the client endpoints of all servers, before and after they move.
 fn endpoints() -> Vec<String> {
     (1..=5).chain(11..=13).map(|server| format!("tcp://{}:7400", address(server))).collect()
-}
-
-/// Returns what a command prints. Panics if it fails.
-fn output_of(command: &mut Command) -> String {
-    let output = command.output().unwrap();
-    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}\n{stdout}\n{stderr}");
-    stdout
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_client::{
     Client, ClientBuilder, ConnectError, ConnectionState, CurveTransport, ZmqTransport,
 };
-use quorate_tests::{Cluster, Settings, kv, wait_for};
+use quorate_tests::{Cluster, Settings, kv, wait_until};
 use quorate_zmtp::curve::SecretKey;
 
 use super::network::Network;
@@ -99,11 +99,10 @@ async fn removed_client_is_disconnected() {
         .output()
         .unwrap();
     assert!(removed.status.success(), "{removed:?}");
-    wait_for("the client is disconnected", async || {
-        (*billing.state().borrow() != ConnectionState::Connected).then_some(())
+    wait_until("the client is disconnected", async || {
+        *billing.state().borrow() != ConnectionState::Connected
     })
-    .await
-    .unwrap();
+    .await;
     assert_refused(client(&cluster, "billing"), "a removed client").await;
 }
 

@@ -11,7 +11,7 @@ mod values;
 use std::path::{Path, PathBuf};
 
 pub(crate) use self::project::probe;
-use self::project::{Project, node_modules, succeeded};
+use self::project::{Project, succeeded};
 
 /// Reads a setting of a random test from the environment.
 pub(crate) fn number(variable: &str, default: u64) -> u64 {
@@ -24,41 +24,33 @@ fn guest_js() -> PathBuf {
 
 #[test]
 fn library_and_build_have_correct_types() {
-    let Some(copy) = Project::copy_of_guest_js() else { return };
+    let copy = Project::copy_of_guest_js();
     for project in ["tsconfig.json", "runtime/jsconfig.json"] {
         succeeded(copy.tool("tsc").args(["--noEmit", "--project", project]));
     }
 }
 
 #[test]
-fn library_and_build_pass_the_linter() {
-    let Some(copy) = Project::copy_of_guest_js() else { return };
-    succeeded(copy.tool("biome").args(["check", "--error-on-warnings"]));
-}
-
-#[test]
 fn runtime_passes_its_tests() {
-    if node_modules().is_some() {
-        let tests = guest_js().join("runtime/runtime.test.mjs");
-        succeeded(std::process::Command::new("node").arg("--test").arg(tests));
-    }
+    let tests = guest_js().join("runtime/runtime.test.mjs");
+    succeeded(std::process::Command::new("node").arg("--test").arg(tests));
 }
 
 #[test]
 fn build_passes_its_tests() {
-    let Some(copy) = Project::copy_of_guest_js() else { return };
+    let copy = Project::copy_of_guest_js();
     succeeded(copy.command("node").args(["--test", "runtime/build.test.mjs"]));
 }
 
 #[test]
 fn vendored_globals_are_made_from_the_pinned_packages() {
-    let Some(copy) = Project::copy_of_guest_js() else { return };
+    let copy = Project::copy_of_guest_js();
     succeeded(copy.command("node").args(["runtime/vendor.mjs", "--check"]));
 }
 
 #[test]
 #[ignore = "soak"]
 fn library_passes_its_tests() {
-    let Some(copy) = Project::copy_of_guest_js() else { return };
+    let copy = Project::copy_of_guest_js();
     succeeded(copy.quorate(&["module", "test"]).env("QUORATE_REPOSITORY", guest_js().join("..")));
 }

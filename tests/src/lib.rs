@@ -19,6 +19,7 @@ pub mod kv;
 mod node;
 mod ports;
 mod probe;
+mod process;
 pub mod release;
 mod servers;
 mod skip;
@@ -34,11 +35,12 @@ pub use example::run_example;
 pub use node::{NEEDS_OPERATOR, Usage};
 pub use ports::free_ports;
 pub use probe::Probe;
+pub use process::{Process, quorate, succeed};
 pub use servers::Servers;
 pub use skip::skipped;
 pub use sockets::raise_descriptor_limit;
 pub use status::{HashAt, Metrics, NodeStatus};
-pub use wait::{DEADLINE, wait_for};
+pub use wait::{DEADLINE, wait_for, wait_until};
 
 /// Documentation tests compile the programs of docs/call/rust-client.md.
 #[cfg(doctest)]

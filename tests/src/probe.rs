@@ -5,18 +5,18 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{ChildStdin, ChildStdout, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::{Profile, quorate_binary};
+use crate::{Process, succeed};
 
 /// The running simulator. It ends when this is dropped.
 #[derive(Debug)]
 pub struct Probe {
-    simulator: Child,
+    _simulator: Process,
     steps: ChildStdin,
     answers: BufReader<ChildStdout>,
     _project: TempDir,
@@ -27,13 +27,13 @@ impl Probe {
     ///
     /// The CLI keeps the compiled QuickJS in the user's cache, so only the first start is slow.
     pub fn start(node_modules: &Path) -> Result<Self> {
-        let (project, binary) = (TempDir::new()?, quorate_binary(Profile::current())?);
+        let project = TempDir::new()?;
         let quorate = |arguments: &str| {
-            let mut quorate = Command::new(&binary);
+            let mut quorate = crate::quorate();
             quorate.current_dir(&project).args(arguments.split(' '));
             quorate
         };
-        succeed(quorate("new . --language ts --name probe"))?;
+        succeed(&mut quorate("new . --language ts --name probe"));
         fs::remove_dir_all(project.path().join("tests"))?;
         symlink(node_modules, project.path().join("node_modules"))?;
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../guest-js/tests/probe");
@@ -41,13 +41,13 @@ impl Probe {
             let source = source?;
             fs::copy(source.path(), project.path().join("src").join(source.file_name()))?;
         }
-        succeed(quorate("module build"))?;
+        succeed(&mut quorate("module build"));
 
         let mut run = quorate("module run target/probe.wasm --interactive");
-        let mut simulator = run.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut simulator = Process::spawn(run.stdin(Stdio::piped()).stdout(Stdio::piped()));
         let steps = simulator.stdin.take().context("no standard input")?;
         let answers = BufReader::new(simulator.stdout.take().context("no standard output")?);
-        let mut probe = Self { simulator, steps, answers, _project: project };
+        let mut probe = Self { _simulator: simulator, steps, answers, _project: project };
         let started = probe.step(json!({ "step": "start" }));
         ensure!(started.get("ok").is_some(), "the module does not start: {started}");
         Ok(probe)
@@ -68,17 +68,4 @@ impl Probe {
         self.answers.read_line(&mut answer).expect("the simulator runs");
         serde_json::from_str(&answer).expect("the simulator answers")
     }
-}
-
-impl Drop for Probe {
-    fn drop(&mut self) {
-        let _ = self.simulator.kill();
-        let _ = self.simulator.wait();
-    }
-}
-
-fn succeed(mut command: Command) -> Result<()> {
-    let output = command.output()?;
-    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
 }

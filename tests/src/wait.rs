@@ -22,3 +22,9 @@ pub async fn wait_for<T>(why: &str, mut probe: impl AsyncFnMut() -> Option<T>) -
     }
     bail!("not within {DEADLINE:?}: {why}")
 }
+
+/// Like [`wait_for`], for a condition. Panics after [`DEADLINE`].
+pub async fn wait_until(why: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let waited = wait_for(why, async || condition().await.then_some(())).await;
+    waited.unwrap_or_else(|error| panic!("{error}"));
+}

@@ -5,15 +5,16 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::{Child, Command, Output};
+use std::process::{Command, Output};
 use std::time::Instant;
 
 use age::secrecy::ExposeSecret as _;
 use quorate_tests::tally::Tally;
-use quorate_tests::{DEADLINE, free_ports};
+use quorate_tests::{DEADLINE, Process, free_ports};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::dev::{Dev, interrupt, start, start_with};
+use crate::dev::{Dev, start, start_with};
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 /// Has the module tally: sessions, a migration to its second version, and two snapshots.
@@ -44,16 +45,8 @@ fn assert_fails(output: &Output, code: i32, text: &str) {
 
 /// A running `quorate backup run`. It is killed if the test fails.
 struct Run {
-    child: Child,
+    child: Process,
     metrics: String,
-}
-
-impl Drop for Run {
-    fn drop(&mut self) {
-        // Fails if the process has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 impl Run {
@@ -67,7 +60,7 @@ impl Run {
         let metrics = format!("127.0.0.1:{}", free_ports());
         run.args(["--interval", "100ms"]);
         run.args(["--metrics", &metrics, "--endpoints", endpoint]);
-        Self { child: run.spawn().unwrap(), metrics }
+        Self { child: Process::spawn(&mut run), metrics }
     }
 
     fn metric(&self, name: &str) -> Option<f64> {
@@ -135,7 +128,7 @@ fn run_copies_until_sigterm_and_keeps_clusters_apart() {
     let set = dev.json(&["call", "--hex", "61"]);
     run.wait_until_at_least("last_index", set["commit-index"].as_str().unwrap().parse().unwrap());
     assert!(run.metric("age_seconds").unwrap().is_finite());
-    interrupt("-TERM", &run.child);
+    run.child.signal(Signal::TERM);
     assert_eq!(run.child.wait().unwrap().code(), Some(0));
     assert_eq!(fs::metadata(archive).unwrap().permissions().mode() & 0o777, 0o700);
     let cluster = backup(archive, &["list"])[0]["spans"][0]["cluster-id"].clone();

@@ -1,31 +1,24 @@
 //! Uses a cluster of `quorate dev` from the command line.
 
-use std::io::{BufRead as _, BufReader, Lines, Write as _};
+use std::io::{BufReader, Lines, Write as _};
 use std::net::TcpListener;
-use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::process::{ChildStdout, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate_tests::free_ports;
 use quorate_tests::tally::Tally;
+use quorate_tests::{Process, free_ports, succeed};
+use rustix::process::Signal;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 /// A running `quorate dev`. It is killed if the test fails.
 pub(crate) struct Dev {
-    child: Child,
+    child: Process,
     /// The output before `ready`.
     pub(crate) lines: Vec<String>,
     output: Lines<BufReader<ChildStdout>>,
     pub(crate) port: u16,
     pub(crate) endpoint: String,
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        // Fails if the process has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 pub(crate) fn start(nodes: u16) -> Dev {
@@ -34,14 +27,8 @@ pub(crate) fn start(nodes: u16) -> Dev {
 
 pub(crate) fn start_with(mut quorate: Command, nodes: u16, flags: &[&str]) -> Dev {
     let port = free_ports();
-    let mut child = quorate
-        .args(["dev", "--nodes", &nodes.to_string(), "--client-port", &port.to_string()])
-        .args(flags)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut output = BufReader::new(child.stdout.take().unwrap()).lines();
+    quorate.args(["dev", "--nodes", &nodes.to_string(), "--client-port", &port.to_string()]);
+    let (child, mut output) = Process::with_output(quorate.args(flags).stdin(Stdio::piped()));
     let lines = output.by_ref().map(Result::unwrap).take_while(|line| line != "ready").collect();
     Dev { child, lines, output, port, endpoint: format!("tcp://127.0.0.1:{port}") }
 }
@@ -70,17 +57,15 @@ impl Dev {
     /// Sends a request to the printed HTTP address, and returns the body of the response.
     fn post(&self, path: &str, body: &str) -> String {
         let url = format!("http://127.0.0.1:{}/v1/{path}", self.port + 50);
-        let output = Command::new("curl").args(["-sS", &url, "-d", body]).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+        succeed(Command::new("curl").args(["-sS", &url, "-d", body])).trim().to_owned()
     }
 
     /// Sends a signal and returns the exit code.
-    fn stop(mut self, signal: &str) -> Option<i32> {
-        interrupt(signal, &self.child);
+    fn stop(mut self, signal: Signal) -> Option<i32> {
+        self.child.signal(signal);
         let deadline = Instant::now() + Duration::from_secs(90);
         while self.child.try_wait().unwrap().is_none() {
-            assert!(Instant::now() < deadline, "the process does not end after {signal}");
+            assert!(Instant::now() < deadline, "the process does not end after {signal:?}");
             std::thread::sleep(Duration::from_millis(20));
         }
         self.child.wait().unwrap().code()
@@ -88,22 +73,13 @@ impl Dev {
 }
 
 fn check_stream(dev: &Dev) {
-    let mut stream = Command::new(QUORATE)
-        .args(["stream", "watch", "key=a", "--endpoints", &dev.endpoint, "--timeout", "30s"])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut lines = BufReader::new(stream.stdout.take().unwrap()).lines();
+    let watch = ["stream", "watch", "key=a", "--endpoints", &dev.endpoint, "--timeout", "30s"];
+    let (mut stream, mut lines) = Process::with_output(Command::new(QUORATE).args(watch));
     assert_eq!(lines.next().unwrap().unwrap(), r#"{"value":{"key":"a","value":"1"}}"#);
     dev.json(&["call", r#"{"set":{"key":"a","value":"2"}}"#]);
     assert_eq!(lines.next().unwrap().unwrap(), r#"{"value":{"key":"a","value":"2"}}"#);
-    interrupt("-INT", &stream);
+    stream.signal(Signal::INT);
     assert_eq!(stream.wait().unwrap().code(), Some(130));
-}
-
-pub(crate) fn interrupt(signal: &str, process: &Child) {
-    let id = process.id().to_string();
-    assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
 }
 
 fn check_completion(dev: &Dev) {
@@ -161,7 +137,7 @@ fn cluster_works_from_the_command_line() {
 
     check_stream(&dev);
     check_completion(&dev);
-    assert_eq!(dev.stop("-TERM"), Some(0));
+    assert_eq!(dev.stop(Signal::TERM), Some(0));
 }
 
 #[test]
@@ -193,10 +169,10 @@ fn nodes_can_be_stopped_and_started_without_a_loss() {
     // The nodes may need a moment to notice the majority.
     let mut answers = (0..100).map(|_| dev.post("query", "null"));
     assert_eq!(answers.find(|answer| !answer.contains("no majority")).unwrap(), "3");
-    assert_eq!(dev.stop("-INT"), Some(0));
+    assert_eq!(dev.stop(Signal::INT), Some(0));
 }
 
-fn check_cleanup_after(signal: &str) {
+fn check_cleanup_after(signal: Signal) {
     let folder = tempfile::tempdir().unwrap();
     let entries = || std::fs::read_dir(folder.path()).unwrap().count();
     // `nohup` may have started the tests, and a process inherits the signals that are ignored.
@@ -211,12 +187,12 @@ fn check_cleanup_after(signal: &str) {
 
 #[test]
 fn quit_signal_removes_the_temporary_folder() {
-    check_cleanup_after("-QUIT");
+    check_cleanup_after(Signal::QUIT);
 }
 
 #[test]
 fn closed_terminal_removes_the_temporary_folder() {
-    check_cleanup_after("-HUP");
+    check_cleanup_after(Signal::HUP);
 }
 
 #[test]

@@ -1,22 +1,12 @@
 //! Runs the commands of docs/call/http.md.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
+
+use quorate_tests::Process;
 
 use crate::generate::generate;
-
-/// Kills a process at the end of the test.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // Fails if the process has ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 /// A command of a console block, and the lines that it must print.
 struct Example {
@@ -45,9 +35,7 @@ fn first_lines(command: &str, count: usize) -> Vec<String> {
     // `exec` makes the kill reach curl.
     let command =
         if command.contains('|') { command.to_owned() } else { format!("exec {command}") };
-    let shell = shell.args(["-c", &command]).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut running = Running(shell.spawn().unwrap());
-    let lines = BufReader::new(running.0.stdout.take().unwrap()).lines();
+    let (_shell, lines) = Process::with_output(shell.args(["-c", &command]).stderr(Stdio::null()));
     lines.take(count).map(Result::unwrap).collect()
 }
 
@@ -76,11 +64,7 @@ fn commands_of_the_documentation_work() {
     }
     // The cluster gives the same client as the file of its module.
     for language in ["ts", "py"] {
-        let generated = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(["generate", language])
-            .env("QUORATE_ENDPOINTS", &dev.endpoint)
-            .output()
-            .unwrap();
+        let generated = dev.run(&["generate", language]);
         assert!(generated.status.success(), "{generated:?}");
         assert!(generated.stdout == generate(language, "kv", &[]).stdout, "{language}");
     }

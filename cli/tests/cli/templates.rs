@@ -2,9 +2,8 @@
 //! it.
 //!
 //! All crates share one target directory, which stays, so dependencies are compiled only once.
-//! Cargo runs offline with the versions of this workspace, which are fetched first. If there is no
-//! compiler for modules, the tests print SKIPPED. `cargo xtask modules` or `quorate module build`
-//! installs one.
+//! Cargo runs offline with the versions of this workspace, which are fetched first. The tests need a
+//! compiler for modules, which `cargo xtask soak` or `quorate module build` installs.
 
 mod documents;
 mod model;
@@ -14,10 +13,11 @@ mod watch;
 use std::env;
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::Once;
+
+use quorate_tests::succeed;
 
 /// A directory outside of this repository. Its path is the same in every run, so that cargo can use
 /// the files that it has built.
@@ -44,6 +44,14 @@ impl CrateDir {
         }
         Self { folder, _lock: locked }
     }
+
+    /// Creates a crate with `quorate new`.
+    fn create(name: &str, template: &str) -> Self {
+        let dir = Self::lock(name);
+        let made = quorate(dir.folder.parent().unwrap(), &["new", name, "--template", template]);
+        succeeded("quorate new", &made);
+        dir
+    }
 }
 
 impl Drop for CrateDir {
@@ -54,13 +62,8 @@ impl Drop for CrateDir {
 
 /// Downloads all dependencies of modules to the cache of cargo.
 fn fetch() {
-    let fetched = Command::new(env!("CARGO"))
-        .args(["fetch", "--locked", "--target", "wasm32-unknown-unknown"])
-        .current_dir(env!("CARGO_MANIFEST_DIR"))
-        .stdin(Stdio::null())
-        .output()
-        .unwrap();
-    succeeded("cargo fetch", &fetched);
+    let fetch = ["fetch", "--locked", "--target", "wasm32-unknown-unknown"];
+    succeed(Command::new(env!("CARGO")).args(fetch).current_dir(env!("CARGO_MANIFEST_DIR")));
 }
 
 fn target_dir() -> PathBuf {
@@ -96,18 +99,6 @@ fn succeeded(what: &str, output: &Output) -> String {
     stdout
 }
 
-/// Returns true if a build failed because there is no compiler for modules. The rest of the test is
-/// then skipped. `cargo xtask test` forbids that if a compiler can be installed.
-fn has_no_compiler(stderr: &str, test: &str) -> bool {
-    if !stderr.contains("toolchain-missing") {
-        return false;
-    }
-    assert!(env::var_os("QUORATE_TEST_MODULES").is_none(), "{test}: {stderr}");
-    // The test runner captures `eprintln!`, but not this.
-    let _ = writeln!(io::stderr(), "SKIPPED: {test}: {stderr}");
-    true
-}
-
 /// Creates, tests, lints and builds a crate.
 fn check_template(template: &str) {
     let dir = CrateDir::lock(template);
@@ -125,11 +116,6 @@ fn check_template(template: &str) {
     succeeded("cargo clippy", &linted);
 
     let built = quorate(folder, &["module", "build", "--offline", "-o", "json"]);
-    let stderr = String::from_utf8_lossy(&built.stderr);
-    let what = format!("building the template {template}");
-    if has_no_compiler(&stderr, &what) {
-        return;
-    }
     let stdout = succeeded("quorate module build", &built);
     let report: serde_json::Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!(report["name"], name);
@@ -202,10 +188,8 @@ fn empty_template_works() {
 #[test]
 #[ignore = "soak"]
 fn line_of_the_manual_adds_dates_decimals_and_bytes() {
-    let dir = CrateDir::lock("types");
+    let dir = CrateDir::create("types", "empty");
     let folder = &dir.folder;
-    let made = quorate(folder.parent().unwrap(), &["new", "types", "--template", "empty"]);
-    succeeded("quorate new", &made);
     let is_dependency = |line: &&str| line.starts_with("quorate-guest = ");
     let line = include_str!("../../../docs/reference/rust.md").lines().find(is_dependency).unwrap();
     let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
@@ -223,17 +207,13 @@ fn line_of_the_manual_adds_dates_decimals_and_bytes() {
         }";
     fs::write(folder.join("src/lib.rs"), code).unwrap();
     let built = quorate(folder, &["module", "build", "--offline"]);
-    if !has_no_compiler(&String::from_utf8_lossy(&built.stderr), "dates and decimals") {
-        assert!(succeeded("quorate module build", &built).contains("admitted"));
-    }
+    assert!(succeeded("quorate module build", &built).contains("admitted"));
 }
 
 #[test]
 #[ignore = "soak"]
 fn clippy_refuses_a_hash_map_in_a_module() {
-    let dir = CrateDir::lock("hash-map");
-    let parent = dir.folder.parent().unwrap();
-    succeeded("quorate new", &quorate(parent, &["new", "hash-map", "--template", "empty"]));
+    let dir = CrateDir::create("hash-map", "empty");
     let code = dir.folder.join("src/lib.rs");
     let mut text = fs::read_to_string(&code).unwrap();
     text += "\n/// A map.\npub type Memory = std::collections::HashMap<u64, u64>;\n";

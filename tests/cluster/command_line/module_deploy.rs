@@ -2,13 +2,13 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use futures::future::join_all;
 use quorate_client::Client;
 use quorate_tests::tally::{PANICS, Tally, counted};
-use quorate_tests::{Cluster, Settings, wait_for};
-use rustix::process::{Pid, Signal, kill_process};
+use quorate_tests::{Cluster, Process, Settings, wait_for};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -20,7 +20,7 @@ const SESSIONS: usize = 16;
 
 /// The process `quorate module logs --follow`.
 struct LogFollower {
-    child: Child,
+    child: Process,
     /// File with the output.
     output: PathBuf,
 }
@@ -30,7 +30,7 @@ impl LogFollower {
         let output = PathBuf::from(files.write("followed.txt", b""));
         let mut command = cluster.quorate_command(&["module", "logs", "--follow"]);
         let file = File::create(&output).unwrap();
-        let child = command.stdin(Stdio::null()).stdout(file).spawn().unwrap();
+        let child = Process::spawn(command.stdin(Stdio::null()).stdout(file));
         Self { child, output }
     }
 
@@ -48,16 +48,8 @@ impl LogFollower {
 
     /// Stops the process with Ctrl+C.
     fn stop(&mut self) {
-        let process = Pid::from_child(&self.child);
-        kill_process(process, Signal::INT).unwrap();
+        self.child.signal(Signal::INT);
         assert_eq!(self.child.wait().unwrap().code(), Some(0));
-    }
-}
-
-impl Drop for LogFollower {
-    fn drop(&mut self) {
-        // The process still runs if the test failed.
-        let _ = self.child.kill();
     }
 }
 

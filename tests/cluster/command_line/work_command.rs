@@ -2,11 +2,11 @@
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{ExitStatus, Stdio};
 
 use quorate_client::{Client, CurveTransport};
-use quorate_tests::{Cluster, Settings, wait_for};
-use rustix::process::{Pid, Signal, kill_process};
+use quorate_tests::{Cluster, Process, Settings, wait_for, wait_until};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -15,53 +15,38 @@ use crate::work_queue::{call, job, start, submit, totals};
 
 const CAPABILITY: [&str; 2] = ["--capability", "data-processor=v1.0"];
 
-/// The process of a worker. Dropping it kills the process.
-struct Worker(Child);
-
-impl Worker {
-    /// Starts a worker with its output in `folder/NAME.out` and `folder/NAME.err`.
-    fn start(cluster: &Cluster, folder: &Path, name: &str, arguments: &[&str]) -> Self {
-        let arguments = [&["work"], &CAPABILITY[..], arguments].concat();
-        let output = |end| File::create(folder.join(format!("{name}.{end}"))).unwrap();
-        let child = cluster
-            .quorate_command(&arguments)
-            .current_dir(folder)
-            .stdin(Stdio::null())
-            .stdout(output("out"))
-            .stderr(output("err"))
-            .spawn()
-            .unwrap();
-        Self(child)
-    }
-
-    fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.0), signal).unwrap();
-    }
-
-    async fn ended(&mut self) -> ExitStatus {
-        wait_for("the worker ends", async || self.0.try_wait().unwrap()).await.unwrap()
-    }
+/// Starts a worker with its output in `folder/NAME.out` and `folder/NAME.err`.
+fn start_worker(cluster: &Cluster, folder: &Path, name: &str, arguments: &[&str]) -> Process {
+    let mut work = cluster.quorate_command(&[&["work"], &CAPABILITY[..], arguments].concat());
+    let output = |end| File::create(folder.join(format!("{name}.{end}"))).unwrap();
+    work.current_dir(folder).stdin(Stdio::null());
+    Process::spawn(work.stdout(output("out")).stderr(output("err")))
 }
 
-impl Drop for Worker {
-    fn drop(&mut self) {
-        // The process has ended, unless the test failed.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+async fn ended(worker: &mut Process) -> ExitStatus {
+    wait_for("the worker ends", async || worker.try_wait().unwrap()).await.unwrap()
+}
+
+async fn terminate(worker: &mut Process) {
+    worker.signal(Signal::TERM);
+    assert_eq!(ended(worker).await.code(), Some(143));
+}
+
+/// Returns a cluster, the directory of its workers, and a client that submits jobs.
+async fn set_up() -> (Cluster, TempDir, Client) {
+    let (cluster, folder) = (start().await, TempDir::new().unwrap());
+    fs::create_dir(folder.path().join("started")).unwrap();
+    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    (cluster, folder, submitter)
 }
 
 async fn wait_until_done(submitter: &Client, jobs: u64) {
-    wait_for("all jobs are done", async || {
-        (totals(submitter).await["finished"] == jobs).then_some(())
-    })
-    .await
-    .unwrap();
+    wait_until("all jobs are done", async || totals(submitter).await["finished"] == jobs).await;
 }
 
 async fn wait_for_files(folder: &Path, count: usize) -> Vec<String> {
     wait_for("the commands start", async || {
-        let names = fs::read_dir(folder).unwrap();
+        let names = fs::read_dir(folder.join("started")).unwrap();
         let names: Vec<String> =
             names.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         (names.len() >= count).then_some(names)
@@ -85,15 +70,11 @@ const GATED: &str = "touch started/$QUORATE_JOB.$QUORATE_ATTEMPT; \
 #[ignore = "soak"]
 async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
     const JOBS: u64 = 30;
-    let mut cluster = start().await;
-    let folder = TempDir::new().unwrap();
-    let started = folder.path().join("started");
-    fs::create_dir(&started).unwrap();
-    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let (mut cluster, folder, submitter) = set_up().await;
     let worker = |n: usize, session_timeout| {
         let options = ["--exec", GATED, "--jobs", "2", "-o", "json"];
         let options = [&options[..], &["--session-timeout", session_timeout]].concat();
-        Worker::start(&cluster, folder.path(), &format!("worker-{n}"), &options)
+        start_worker(&cluster, folder.path(), &format!("worker-{n}"), &options)
     };
     let mut workers = [worker(0, "3s"), worker(1, "10m"), worker(2, "10m")];
     for n in 1..=JOBS {
@@ -101,9 +82,9 @@ async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
     }
 
     // All workers are busy.
-    wait_for_files(&started, 6).await;
+    wait_for_files(folder.path(), 6).await;
     workers[0].signal(Signal::KILL);
-    workers[0].ended().await;
+    ended(&mut workers[0]).await;
     let leader = cluster.wait_for_leader().await.unwrap();
     cluster.kill_node(leader).unwrap();
     cluster.wait_for_new_leader(leader).await.unwrap();
@@ -120,8 +101,7 @@ async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
     // Only the jobs of the killed worker were repeated.
     assert_eq!(repeated, 2);
     for worker in &mut workers[1..] {
-        worker.signal(Signal::TERM);
-        assert_eq!(worker.ended().await.code(), Some(143));
+        terminate(worker).await;
     }
     let mut recorded: Vec<u64> = ["worker-1", "worker-2"]
         .iter()
@@ -140,26 +120,21 @@ async fn each_job_is_done_once_although_a_worker_and_the_leader_are_killed() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn stopped_worker_returns_its_job_without_using_up_an_attempt() {
-    let cluster = start().await;
-    let folder = TempDir::new().unwrap();
-    let started = folder.path().join("started");
-    fs::create_dir(&started).unwrap();
-    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let (cluster, folder, submitter) = set_up().await;
     let id = submit(&submitter, "a", 600).await;
     let options = ["--exec", GATED, "--session-timeout", "10m"];
-    let mut worker = Worker::start(&cluster, folder.path(), "first", &options);
-    assert_eq!(wait_for_files(&started, 1).await, ["1.1"]);
+    let mut worker = start_worker(&cluster, folder.path(), "first", &options);
+    assert_eq!(wait_for_files(folder.path(), 1).await, ["1.1"]);
     worker.signal(Signal::INT);
-    assert_eq!(worker.ended().await.code(), Some(130));
+    assert_eq!(ended(&mut worker).await.code(), Some(130));
     let waiting = job(&submitter, id).await;
     assert_eq!((&waiting["state"], &waiting["attempts-left"]), (&json!("waiting"), &json!(10)));
 
     File::create(folder.path().join("go")).unwrap();
-    let mut worker = Worker::start(&cluster, folder.path(), "second", &options);
+    let mut worker = start_worker(&cluster, folder.path(), "second", &options);
     wait_until_done(&submitter, 1).await;
     assert_eq!(job(&submitter, id).await["result"], "A");
-    worker.signal(Signal::TERM);
-    assert_eq!(worker.ended().await.code(), Some(143));
+    terminate(&mut worker).await;
     let out = fs::read_to_string(folder.path().join("second.out")).unwrap();
     assert_eq!(out, "job=1 attempt=2 outcome=done\n");
 }
@@ -167,27 +142,19 @@ async fn stopped_worker_returns_its_job_without_using_up_an_attempt() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn paused_worker_continues_with_a_new_session() {
-    let cluster = start().await;
-    let folder = TempDir::new().unwrap();
-    let started = folder.path().join("started");
-    fs::create_dir(&started).unwrap();
-    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let (cluster, folder, submitter) = set_up().await;
     let id = submit(&submitter, "a", 600).await;
     let options = ["--exec", GATED, "--session-timeout", "2s"];
-    let mut worker = Worker::start(&cluster, folder.path(), "w", &options);
-    wait_for_files(&started, 1).await;
+    let mut worker = start_worker(&cluster, folder.path(), "w", &options);
+    wait_for_files(folder.path(), 1).await;
     worker.signal(Signal::STOP);
-    wait_for("the session expires", async || {
-        (job(&submitter, id).await["state"] == "waiting").then_some(())
-    })
-    .await
-    .unwrap();
+    wait_until("the session expires", async || job(&submitter, id).await["state"] == "waiting")
+        .await;
     worker.signal(Signal::CONT);
-    wait_for_files(&started, 2).await;
+    wait_for_files(folder.path(), 2).await;
     File::create(folder.path().join("go")).unwrap();
     wait_until_done(&submitter, 1).await;
-    worker.signal(Signal::TERM);
-    assert_eq!(worker.ended().await.code(), Some(143));
+    terminate(&mut worker).await;
     let errors = fs::read_to_string(folder.path().join("w.err")).unwrap();
     assert!(errors.contains("the session has ended: expired"), "{errors}");
 }
@@ -195,9 +162,7 @@ async fn paused_worker_continues_with_a_new_session() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn failed_commands_are_recorded_and_repeated() {
-    let cluster = start().await;
-    let folder = TempDir::new().unwrap();
-    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let (cluster, folder, submitter) = set_up().await;
     let commands = [
         ("exit 3", "exit code 3"),
         ("kill -9 $$", "ended by signal 9"),
@@ -212,7 +177,7 @@ async fn failed_commands_are_recorded_and_repeated() {
         } });
         let submitted = call(&submitter, submitted).await;
         let id = submitted["submitted"]["job"].as_u64().unwrap();
-        let mut worker = Worker::start(&cluster, folder.path(), "w", &["--exec", command]);
+        let mut worker = start_worker(&cluster, folder.path(), "w", &["--exec", command]);
         let failed = wait_for("the job has failed", async || {
             let job = job(&submitter, id).await;
             (job["state"] == "failed").then_some(job)
@@ -222,12 +187,12 @@ async fn failed_commands_are_recorded_and_repeated() {
         let error = failed["error"].as_str().unwrap();
         assert!(error.starts_with(expected), "{command}: {error}");
         worker.signal(Signal::TERM);
-        worker.ended().await;
+        ended(&mut worker).await;
     }
     // A failed job is repeated after a pause.
     let id = submit(&submitter, "b", 60).await;
     let options = ["--exec", "[ $QUORATE_ATTEMPT = 2 ] && cat"];
-    let _worker = Worker::start(&cluster, folder.path(), "w", &options);
+    let _worker = start_worker(&cluster, folder.path(), "w", &options);
     wait_until_done(&submitter, 1).await;
     let job = job(&submitter, id).await;
     assert_eq!((&job["result"], &job["attempt"]), (&json!("b"), &json!(2)));
@@ -236,14 +201,11 @@ async fn failed_commands_are_recorded_and_repeated() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn worker_renews_the_lease_while_its_command_runs() {
-    let cluster = start().await;
-    let folder = TempDir::new().unwrap();
-    fs::create_dir(folder.path().join("started")).unwrap();
-    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let (cluster, folder, submitter) = set_up().await;
     let long = submit(&submitter, "a", 3).await;
     let options = ["--exec", GATED];
-    let _worker = Worker::start(&cluster, folder.path(), "w", &options);
-    wait_for_files(&folder.path().join("started"), 1).await;
+    let _worker = start_worker(&cluster, folder.path(), "w", &options);
+    wait_for_files(folder.path(), 1).await;
     // Measure the time with another job, whose lease of one second expires three times.
     let idle = client(cluster.endpoints()).capability("idle", "v1").connect().await.unwrap();
     let measure = json!({ "submit": {
@@ -257,11 +219,7 @@ async fn worker_renews_the_lease_while_its_command_runs() {
         assert_eq!(payload["attempt"], attempt);
         request.ack();
     }
-    wait_for("the last lease expires", async || {
-        (totals(&submitter).await["failed"] == 1).then_some(())
-    })
-    .await
-    .unwrap();
+    wait_until("the last lease expires", async || totals(&submitter).await["failed"] == 1).await;
     let held = job(&submitter, long).await;
     assert_eq!((&held["state"], &held["attempt"]), (&json!("running"), &json!(1)));
     File::create(folder.path().join("go")).unwrap();
@@ -271,14 +229,11 @@ async fn worker_renews_the_lease_while_its_command_runs() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn worker_without_a_command_prints_jobs() {
-    let cluster = start().await;
-    let folder = TempDir::new().unwrap();
-    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let (cluster, folder, submitter) = set_up().await;
     submit(&submitter, "one line", 60).await;
-    let mut worker = Worker::start(&cluster, folder.path(), "json", &["-o", "json"]);
+    let mut worker = start_worker(&cluster, folder.path(), "json", &["-o", "json"]);
     wait_until_done(&submitter, 1).await;
-    worker.signal(Signal::TERM);
-    assert_eq!(worker.ended().await.code(), Some(143));
+    terminate(&mut worker).await;
     let lines = printed(folder.path(), "json");
     assert_eq!(lines[0]["payload"], "one line");
     assert_eq!(lines[1], json!({ "job": 1, "attempt": 1, "outcome": "done" }));
@@ -296,7 +251,7 @@ async fn worker_needs_only_the_identity_of_a_client() {
     let submitter = client(cluster.endpoints()).transport(transport).connect().await.unwrap();
     submit(&submitter, "a", 60).await;
     let options = ["--identity", identity.to_str().unwrap()];
-    let _worker = Worker::start(&cluster, cluster.folder(), "w", &options);
+    let _worker = start_worker(&cluster, cluster.folder(), "w", &options);
     wait_until_done(&submitter, 1).await;
 }
 
@@ -314,16 +269,10 @@ async fn worker_refuses_other_modules() {
 #[ignore = "soak"]
 async fn commands_in_the_documentation_work() {
     let text = include_str!("../../../docs/call/work-queue.md");
-    let cluster = start().await;
-    let folder = TempDir::new().unwrap();
-    let submitter = client(cluster.endpoints()).connect().await.unwrap();
+    let (cluster, folder, submitter) = set_up().await;
     let work = text.lines().find(|line| line.starts_with("    quorate work ")).unwrap();
-    let worker = cluster
-        .quorate_command(&arguments(work))
-        .current_dir(folder.path())
-        .stdout(Stdio::null())
-        .spawn();
-    let _worker = Worker(worker.unwrap());
+    let mut work = cluster.quorate_command(&arguments(work));
+    let _worker = Process::spawn(work.current_dir(folder.path()).stdout(Stdio::null()));
     let mut lines = text.lines();
     let mut tried = 0;
     while let Some(line) = lines.next() {

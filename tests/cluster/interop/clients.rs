@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use quorate_tests::{Cluster, Profile, Settings, quorate_binary};
+use quorate_tests::{Cluster, Settings, quorate, succeed};
 
 use super::environment::Environment;
 
@@ -53,16 +53,11 @@ for job in worker.requests():
 fn messages(program: &str, file: &str, checker: &dyn Fn(&Path) -> Command) -> String {
     let folder = tempfile::tempdir().unwrap();
     let (_, language) = file.rsplit_once('.').unwrap();
-    let quorate = quorate_binary(Profile::current()).unwrap();
     for module in ["counter", "kv", "work-queue"] {
         let client = format!("{}.{language}", module.replace('-', "_"));
         let module = format!("{PREBUILT}/{module}.wasm");
-        let generated = Command::new(&quorate)
-            .args(["generate", language, "--module", &module, "--out", &client])
-            .current_dir(folder.path())
-            .output()
-            .unwrap();
-        assert!(generated.status.success(), "{generated:?}");
+        let generate = ["generate", language, "--module", &module, "--out", &client];
+        succeed(quorate().args(generate).current_dir(folder.path()));
     }
     let file = folder.path().join(file);
     fs::write(&file, program).unwrap();
@@ -83,10 +78,7 @@ fn check(program: &str, file: &str, error: &str, checker: &dyn Fn(&Path) -> Comm
 
 #[test]
 fn typescript_accepts_the_clients_and_finds_a_wrong_field() {
-    let Some(environment) = Environment::install(Environment::typescript, "clients in TypeScript")
-    else {
-        return;
-    };
+    let environment = Environment::typescript();
     check(TYPESCRIPT, "main.ts", "'valeu' does not exist", &|file| {
         let mut command = environment.command();
         command
@@ -100,9 +92,7 @@ fn typescript_accepts_the_clients_and_finds_a_wrong_field() {
 
 #[test]
 fn mypy_accepts_the_clients_and_finds_a_wrong_field() {
-    let Some(environment) = Environment::install(Environment::mypy, "clients in Python") else {
-        return;
-    };
+    let environment = Environment::mypy();
     check(PYTHON, "main.py", "\"valeu\"", &|file| {
         let mut command = environment.command();
         command.args(["-m", "mypy", "--strict"]).arg(file);
@@ -113,14 +103,10 @@ fn mypy_accepts_the_clients_and_finds_a_wrong_field() {
 /// Other languages make their clients from this document.
 #[tokio::test]
 async fn openapi_document_is_valid() {
-    let Some(environment) = Environment::install(Environment::openapi, "the OpenAPI document")
-    else {
-        return;
-    };
+    let environment = Environment::openapi();
     let settings = Settings { nodes: 1, http: true, ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
     let url = format!("http://{}/openapi.json", cluster.http_address(cluster.ids()[0]));
     let check = "import sys, openapi_spec_validator as it; it.validate_url(sys.argv[1])";
-    let output = environment.command().args(["-c", check, &url]).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    succeed(environment.command().args(["-c", check, &url]));
 }

@@ -16,7 +16,7 @@ const DRIVER: &str = "cluster_client.js";
 
 /// Runs a scenario of the script with a new cluster.
 pub(crate) async fn drive(scenario: &str) {
-    let Some(environment) = Environment::install(Environment::node, DRIVER) else { return };
+    let environment = Environment::node();
     let settings = Settings { accept_version_1: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     cluster.wait_for_leader().await.unwrap();

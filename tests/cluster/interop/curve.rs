@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Result;
+use quorate_tests::succeed;
 use quorate_zmtp::curve::SecretKey;
 use quorate_zmtp::{Config, ConnectionEvent, ServerSecurity, Spawner, ZmtpServer};
 use tokio::sync::watch;
@@ -13,8 +13,7 @@ use super::environment::Environment;
 
 /// Runs a script that sends messages and expects them back. Its arguments are the endpoint, the public
 /// key of the server, and both keys of the client.
-pub(crate) async fn drive(set_up: fn() -> Result<Environment>, driver: &str) {
-    let Some(environment) = Environment::install(set_up, driver) else { return };
+pub(crate) async fn drive(environment: Environment, driver: &str) {
     let (server_key, client_key) = (SecretKey::generate(), SecretKey::generate());
     // The greeting differs if the server accepts plain connections too.
     for accepts_plain in [false, true] {
@@ -34,7 +33,7 @@ pub(crate) async fn drive(set_up: fn() -> Result<Environment>, driver: &str) {
             .arg(server_key.public_key().to_string())
             .arg(client_key.public_key().to_string())
             .arg(client_key.to_string());
-        let script = tokio::task::spawn_blocking(move || command.output());
+        let script = tokio::task::spawn_blocking(move || succeed(&mut command));
         let echo = tokio::spawn({
             let server = server.clone();
             async move {
@@ -51,9 +50,7 @@ pub(crate) async fn drive(set_up: fn() -> Result<Environment>, driver: &str) {
                 keys
             }
         });
-        let output = script.await.unwrap().unwrap();
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{driver}: {}: {errors}", output.status);
+        script.await.unwrap();
         server.shutdown().await;
         // The client used one connection.
         assert_eq!(echo.await.unwrap(), [Some(client_key.public_key())]);

@@ -9,12 +9,12 @@ mod released;
 mod values;
 mod web;
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Child, Stdio};
+use std::io::Write as _;
+use std::process::Stdio;
 use std::rc::Rc;
 use std::sync::mpsc;
 
-use quorate_tests::{Cluster, DEADLINE, Settings};
+use quorate_tests::{Cluster, DEADLINE, Process, Settings};
 
 use self::nginx::Nginx;
 use self::project::Project;
@@ -22,39 +22,27 @@ use crate::http::call;
 
 /// The same program in TypeScript and Python, each with a generated client.
 struct Programs {
-    processes: Vec<Child>,
+    processes: Vec<Process>,
     /// Lines that the programs print, with the number of the program.
     lines: mpsc::Receiver<(usize, String)>,
     _project: Rc<Project>,
 }
 
-impl Drop for Programs {
-    fn drop(&mut self) {
-        for process in &mut self.processes {
-            // Fails if the process has ended already.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-}
-
 impl Programs {
     const COUNT: usize = 2;
 
-    /// Returns `None` if TypeScript or Python cannot be installed.
-    fn start(cluster: &Cluster, urls: &[String], typescript: &str, python: &str) -> Option<Self> {
-        Some(Self::run(Rc::new(Project::with_programs(cluster, typescript, python)?), urls))
+    fn start(cluster: &Cluster, urls: &[String], typescript: &str, python: &str) -> Self {
+        Self::run(Rc::new(Project::with_programs(cluster, typescript, python)), urls)
     }
 
     fn run(project: Rc<Project>, urls: &[String]) -> Self {
         let (sender, lines) = mpsc::channel();
         let start = |(number, file)| {
             let mut program = project.command(file);
-            let program = program.args(urls).stdin(Stdio::piped()).stdout(Stdio::piped());
-            let mut process = program.spawn().unwrap();
-            let (output, sender) = (process.stdout.take().unwrap(), sender.clone());
+            let (process, output) = Process::with_output(program.args(urls).stdin(Stdio::piped()));
+            let sender = sender.clone();
             std::thread::spawn(move || {
-                for line in BufReader::new(output).lines().map_while(Result::ok) {
+                for line in output.map_while(Result::ok) {
                     // Fails if the test has ended.
                     let _ = sender.send((number, line));
                 }
@@ -95,12 +83,10 @@ async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_l
     const COMMANDS: usize = 1000 / STEPS;
     let settings = Settings { module: "counter".to_owned(), http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
-    let Some(nginx) = Nginx::start(&cluster).await else { return };
+    let nginx = Nginx::start(&cluster).await;
     let (typescript, python) =
         (include_str!("generated/count.ts"), include_str!("generated/count.py"));
-    let Some(mut programs) = Programs::start(&cluster, &[nginx.url()], typescript, python) else {
-        return;
-    };
+    let mut programs = Programs::start(&cluster, &[nginx.url()], typescript, python);
     let ids = cluster.ids();
     let mut totals: Vec<usize> = Vec::new();
     let mut node = ids[0];
@@ -157,9 +143,7 @@ for _ in range(250):
     print(counter.add(1), flush=True)
 "#;
     let mut cluster = start("counter").await;
-    let Some(programs) = Programs::start(&cluster, &urls(&cluster), TYPESCRIPT, PYTHON) else {
-        return;
-    };
+    let programs = Programs::start(&cluster, &urls(&cluster), TYPESCRIPT, PYTHON);
     let mut totals: Vec<usize> = Vec::new();
     while totals.len() < 500 {
         totals.push(programs.line().1.parse().unwrap());
@@ -208,7 +192,7 @@ async def main() -> None:
 asyncio.run(main())
 "#;
     let cluster = start("kv").await;
-    let Some(nginx) = Nginx::start(&cluster).await else { return };
+    let nginx = Nginx::start(&cluster).await;
     watch(cluster, &[nginx.url()], PYTHON).await;
 }
 
@@ -226,7 +210,7 @@ async function main(): Promise<void> {
 main();
 "#;
     set(&cluster, 0).await;
-    let Some(programs) = Programs::start(&cluster, urls, TYPESCRIPT, python) else { return };
+    let programs = Programs::start(&cluster, urls, TYPESCRIPT, python);
     // A watch begins with the present value.
     let mut next = [0; Programs::COUNT];
     for value in 0..=60 {

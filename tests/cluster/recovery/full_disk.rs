@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, DEADLINE, Settings, kv, skipped, wait_for};
+use quorate_tests::{Cluster, DEADLINE, Settings, kv, skipped, wait_for, wait_until};
 
 use super::load::{Load, client};
 
@@ -126,13 +126,12 @@ async fn fill_disk(filling: Filling) {
     disk.fill("filler");
     let before = refused(&cluster, node).await;
     let mut ended = None;
-    wait_for("the node refuses commands or ends", async || {
+    wait_until("the node refuses commands or ends", async || {
         disk.fill("filler");
         ended = cluster.ended(node).unwrap();
-        (ended.is_some() || refused(&cluster, node).await > before).then_some(())
+        ended.is_some() || refused(&cluster, node).await > before
     })
-    .await
-    .unwrap();
+    .await;
     match ended {
         Some(status) => assert_eq!(status.code(), Some(1)),
         None => cluster.kill_node(node).unwrap(),
@@ -153,9 +152,7 @@ async fn fill_disk(filling: Filling) {
 
 /// Waits until the node refuses commands. At that moment the disk must still have free space.
 async fn until_refused(cluster: &mut Cluster, node: NodeId, disk: &SmallDisk) {
-    wait_for("commands are refused", async || (refused(cluster, node).await > 0).then_some(()))
-        .await
-        .unwrap();
+    wait_until("commands are refused", async || refused(cluster, node).await > 0).await;
     let free = disk.free_bytes();
     assert!(free > 8 << 20, "{free} bytes are free");
     assert!(!disk.path().join("node-1/reserve").exists());

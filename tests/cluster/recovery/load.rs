@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_client::Client;
-use quorate_tests::{Cluster, DEADLINE, kv, wait_for};
+use quorate_tests::{Cluster, DEADLINE, kv, wait_until};
 use tokio::task::JoinHandle;
 
 const VALUE_BYTES: usize = 64 << 10;
@@ -44,11 +44,7 @@ impl Load {
     }
 
     pub(super) async fn until_acknowledged(&self, count: usize) {
-        wait_for("commands are acknowledged", async || {
-            (self.acknowledged() >= count).then_some(())
-        })
-        .await
-        .unwrap();
+        wait_until("commands are acknowledged", async || self.acknowledged() >= count).await;
     }
 
     /// Stops the clients, and returns the keys that were acknowledged.

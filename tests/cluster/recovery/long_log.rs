@@ -10,7 +10,7 @@ use quorate_runtime::drive::Driver;
 use quorate_storage::LogPosition;
 use quorate_storage::file_disk::FileDisk;
 use quorate_storage::log::{Config, EntryKind, ExpectedIdentity, LogEntry, LogStore};
-use quorate_tests::{Cluster, DEADLINE, Settings, kv, wait_for};
+use quorate_tests::{Cluster, DEADLINE, Settings, kv, wait_for, wait_until};
 
 /// All entries together are larger than the memory that a node may use.
 const ENTRIES: u64 = 10_000;
@@ -109,14 +109,13 @@ async fn node_answers_operators_while_it_applies_a_long_log() {
     .await
     .unwrap();
     let mut answered = 0;
-    wait_for("the log is applied", async || {
+    wait_until("the log is applied", async || {
         let (code, text) = cluster.get(node, "/readyz").await.unwrap();
         cluster.status(node).await.unwrap();
         answered += u64::from(text == starting);
-        (code == 200).then_some(())
+        code == 200
     })
-    .await
-    .unwrap();
+    .await;
     assert!(answered > 1, "the node applied the log too fast for this test");
     let status = cluster.status(node).await.unwrap();
     assert!(status.applied_index > last, "{} of {last}", status.applied_index);

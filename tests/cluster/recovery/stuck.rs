@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_client::Client;
-use quorate_tests::{Cluster, DEADLINE, Settings, kv, wait_for};
+use quorate_tests::{Cluster, DEADLINE, Settings, kv, wait_for, wait_until};
 
 const HANG: &str = "never-comes-back";
 
@@ -25,11 +25,8 @@ async fn node_with_a_hanging_apply_thread_can_be_stopped() {
         let client = client.clone();
         async move { client.call_bytes(kv::set("b", HANG)).await }
     });
-    wait_for("the apply thread hangs", async || {
-        cluster.logs().contains("the failpoint hangs").then_some(())
-    })
-    .await
-    .unwrap();
+    wait_until("the apply thread hangs", async || cluster.logs().contains("the failpoint hangs"))
+        .await;
     // The exit code tells that the stop was not clean.
     let status = cluster.stop_node(node).await.unwrap();
     assert_eq!(status.code(), Some(1));

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use quorate_client::Client;
 use quorate_client::protocol::SessionSecret;
-use quorate_tests::{Cluster, Profile, Settings, kv, quorate_binary, wait_for};
+use quorate_tests::{Cluster, Profile, Settings, kv, quorate_binary, succeed, wait_for};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -32,10 +32,8 @@ async fn open(data: &TempDir) -> Cluster {
 /// Runs a command that makes node 1 the only member of a new cluster, and starts this cluster.
 async fn fork(data: &TempDir, arguments: &[&str]) -> Cluster {
     fs::write(data.path().join("fork.toml"), "[node]\nid = 1\ndata-dir = 'node-1'\n").unwrap();
-    let mut command = Command::new(quorate_binary(Profile::current()).unwrap());
-    command.args(arguments).args(["--yes", "--config", "fork.toml"]).current_dir(data);
-    let output = command.output().unwrap();
-    assert!(output.status.success(), "{output:?}");
+    let options = ["--yes", "--config", "fork.toml"];
+    succeed(quorate_tests::quorate().args(arguments).args(options).current_dir(data));
     let settings = Settings { nodes: 1, data: Some(data.path().to_owned()), ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     assert_eq!(cluster.sessions().await.unwrap(), 0, "the old sessions have ended");

@@ -3,23 +3,20 @@
 //! Its module calls each function of the library, `tests/names.ts` names each export, and its test compares
 //! answers and stored bytes with those of the release.
 
-use std::path::Path;
-
 use quorate_tests::release;
 
-use crate::interop::environment::Environment;
 use crate::typescript::project::{Project, succeeded};
 
 const WARNING: &str = "hint: run `quorate module update-sdk`";
 
-fn project(version: &str) -> Option<Project> {
+fn project(version: &str) -> Project {
     Project::unpack(&release::directory(version).join("project.tar.xz"))
 }
 
 #[test]
 fn released_projects_build_with_their_own_library() {
     for version in release::versions() {
-        let Some(project) = project(&version) else { return };
+        let project = project(&version);
         let built = succeeded(&mut project.quorate(&["module", "build"]));
         assert!(version != "0.1.2" || built.contains(WARNING), "{built}");
     }
@@ -28,7 +25,7 @@ fn released_projects_build_with_their_own_library() {
 #[test]
 fn released_projects_store_the_same_bytes_with_the_new_library() {
     for version in release::versions() {
-        let Some(project) = project(&version) else { return };
+        let project = project(&version);
         succeeded(&mut project.quorate(&["module", "update-sdk"]));
         let tested = succeeded(&mut project.quorate(&["module", "test"]));
         assert!(tested.contains("as in its release") && !tested.contains(WARNING), "{tested}");
@@ -39,7 +36,7 @@ fn released_projects_store_the_same_bytes_with_the_new_library() {
 #[ignore = "soak"]
 fn new_builds_of_released_projects_replace_the_released_ones() {
     for version in release::versions() {
-        let Some(project) = project(&version) else { return };
+        let project = project(&version);
         for _library in ["its own", "the new one"] {
             let mut test = project.quorate(&["module", "test"]);
             let tested = succeeded(test.env("QUORATE_REPLACE_RELEASED", "1"));
@@ -47,14 +44,4 @@ fn new_builds_of_released_projects_replace_the_released_ones() {
             succeeded(&mut project.quorate(&["module", "update-sdk"]));
         }
     }
-}
-
-#[test]
-fn programs_for_the_next_release_pass_the_linters() {
-    let (biome, ruff) = (Environment::biome().unwrap(), Environment::ruff().unwrap());
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("freeze");
-    let mut check = biome.command();
-    check.arg(biome.file("node_modules/@biomejs/biome/bin/biome"));
-    succeeded(check.args(["check", "--error-on-warnings"]).current_dir(&directory));
-    succeeded(ruff.command().args(["-m", "ruff", "check", "--no-cache"]).arg(&directory));
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use quorate_client::Client;
 use quorate_client::protocol::NodeId;
 use quorate_tests::{
-    Cluster, Profile, Settings, quorate_binary, released_binary, skipped, wait_for,
+    Cluster, Profile, Settings, quorate_binary, released_binary, skipped, wait_for, wait_until,
 };
 
 use crate::http;
@@ -87,11 +87,10 @@ impl Upgrade<'_> {
     /// with the CLI of the old release.
     async fn use_each_leader(&mut self) {
         for leader in self.cluster.ids() {
-            wait_for("the node leads", async || {
-                self.old_cli(&["cluster", "lead", &leader.to_string()]).await.then_some(())
+            wait_until("the node leads", async || {
+                self.old_cli(&["cluster", "lead", &leader.to_string()]).await
             })
-            .await
-            .unwrap();
+            .await;
             self.wait_for_commands().await;
             for node in 0..self.cluster.ids().len() {
                 let key = format!("key-{}", self.over_http.len());
@@ -110,6 +109,6 @@ impl Upgrade<'_> {
     async fn wait_for_commands(&self) {
         let done = || self.in_session.load(Ordering::Relaxed);
         let goal = done() + 50;
-        wait_for("the client goes on", async || (done() >= goal).then_some(())).await.unwrap();
+        wait_until("the client goes on", async || done() >= goal).await;
     }
 }

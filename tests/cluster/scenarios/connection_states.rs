@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use quorate_client::protocol::RequestId;
 use quorate_client::{AppliedCommand, CallError, Client, ConnectionState};
-use quorate_tests::{Cluster, DEADLINE, wait_for};
+use quorate_tests::{Cluster, DEADLINE, wait_until};
 use tokio::task::JoinHandle;
 
-use crate::clients::{TestTransport, client};
+use crate::clients::{TestTransport, client, watched_client};
 
 type Call = JoinHandle<Result<AppliedCommand, CallError>>;
 
@@ -27,9 +27,7 @@ async fn add(client: &Client, number: u32, pending: usize) -> Call {
     let caller = client.clone();
     let command = format!(r#"{{"add":{number}}}"#).into_bytes();
     let call = tokio::spawn(async move { caller.call_bytes(command).await });
-    wait_for("the command is pending", async || (client.pending().await == pending).then_some(()))
-        .await
-        .unwrap();
+    wait_until("the command is pending", async || client.pending().await == pending).await;
     assert!(!call.is_finished());
     call
 }
@@ -72,13 +70,7 @@ async fn client_queues_requests_across_connection_states() {
 #[tokio::test]
 async fn client_handles_state_transitions() {
     let cluster = Cluster::start_module("counter").await.unwrap();
-    let transport = TestTransport::default();
-    let client = client(cluster.endpoints())
-        .session_timeout(Duration::from_secs(20))
-        .transport(transport.clone())
-        .connect()
-        .await
-        .unwrap();
+    let (client, transport) = watched_client(&cluster, Duration::from_secs(20)).await;
     // The client sends two commands, but they are lost.
     transport.block();
     let first = add(&client, 1, 1).await;

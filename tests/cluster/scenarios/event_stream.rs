@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_client::{ClientEventKind as Kind, ClientEvents, ConnectionState as State};
-use quorate_tests::{Cluster, DEADLINE, kv, wait_for};
+use quorate_tests::{Cluster, DEADLINE, kv, wait_until};
 
 use crate::clients::{TestTransport, client};
 
@@ -98,11 +98,10 @@ async fn client_action_processing_respects_connection_state() {
         let client = client.clone();
         async move { client.connect().await }
     });
-    wait_for("the client tries to connect", async || {
-        (*client.state().borrow() == State::Connecting).then_some(())
+    wait_until("the client tries to connect", async || {
+        *client.state().borrow() == State::Connecting
     })
-    .await
-    .unwrap();
+    .await;
     let second = call("b");
     wait_for_events(&mut events, &[(State::Connecting, Kind::CallRequested)]).await;
     assert!(!first.is_finished() && !second.is_finished());

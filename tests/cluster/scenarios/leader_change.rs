@@ -1,20 +1,14 @@
 //! Scenario 3: a session survives a leader change.
 
 use quorate_client::protocol::RequestId;
-use quorate_tests::{Cluster, kv, wait_for};
+use quorate_tests::{Cluster, kv, wait_until};
 
-use crate::clients::{TestTransport, client};
+use crate::clients::watched_client;
 
 #[tokio::test]
 async fn session_survives_leader_election() {
     let mut cluster = Cluster::start(3).await.unwrap();
-    let transport = TestTransport::default();
-    let client = client(cluster.endpoints())
-        .session_timeout(std::time::Duration::from_secs(3))
-        .transport(transport.clone())
-        .connect()
-        .await
-        .unwrap();
+    let (client, transport) = watched_client(&cluster, std::time::Duration::from_secs(3)).await;
     let session = client.session_id().unwrap();
     let old = cluster.wait_for_leader().await.unwrap();
     let old_term = cluster.status(old).await.unwrap().term;
@@ -43,12 +37,11 @@ async fn session_survives_leader_election() {
     assert_eq!(cluster.sessions().await.unwrap(), 1);
 
     let answered = transport.count(|traffic| &traffic.keep_alive_responses);
-    wait_for("the new leader answers a keep-alive", async || {
+    wait_until("the new leader answers a keep-alive", async || {
         let now = transport.count(|traffic| &traffic.keep_alive_responses);
-        (now > answered).then_some(())
+        now > answered
     })
-    .await
-    .unwrap();
+    .await;
 
     cluster.restart_node(old).unwrap();
     cluster.equal_hash().await.unwrap();

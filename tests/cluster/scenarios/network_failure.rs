@@ -4,20 +4,14 @@
 use std::time::Duration;
 
 use quorate_client::ConnectionState;
-use quorate_tests::{Cluster, wait_for};
+use quorate_tests::{Cluster, wait_until};
 
-use crate::clients::{TestTransport, client};
+use crate::clients::watched_client;
 
 #[tokio::test]
 async fn client_recovers_from_network_partition() {
     let mut cluster = Cluster::start_module("counter").await.unwrap();
-    let transport = TestTransport::default();
-    let client = client(cluster.endpoints())
-        .session_timeout(Duration::from_secs(20))
-        .transport(transport.clone())
-        .connect()
-        .await
-        .unwrap();
+    let (client, transport) = watched_client(&cluster, Duration::from_secs(20)).await;
     let session = client.session_id().unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();
     let before = cluster.connections(leader).unwrap();
@@ -35,9 +29,7 @@ async fn client_recovers_from_network_partition() {
         let client = client.clone();
         async move { client.call_bytes(br#"{"add":1}"#.to_vec()).await }
     });
-    wait_for("the command is queued", async || (client.pending().await == 1).then_some(()))
-        .await
-        .unwrap();
+    wait_until("the command is queued", async || client.pending().await == 1).await;
     assert!(!call.is_finished());
 
     transport.unblock();
@@ -46,12 +38,11 @@ async fn client_recovers_from_network_partition() {
     assert_eq!(client.query_bytes(b"null".to_vec()).await.unwrap().answer, b"1");
     assert_eq!(cluster.sessions().await.unwrap(), 1);
 
-    wait_for("a new connection replaces the old one", async || {
+    wait_until("a new connection replaces the old one", async || {
         let now = cluster.connections(leader).unwrap();
-        (now.len() == 1 && now.is_disjoint(&before)).then_some(())
+        now.len() == 1 && now.is_disjoint(&before)
     })
-    .await
-    .unwrap();
+    .await;
     client.close().await.unwrap();
     assert_eq!(cluster.sessions().await.unwrap(), 0);
 }

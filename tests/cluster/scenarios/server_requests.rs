@@ -3,7 +3,7 @@
 
 use quorate_client::{Client, RequestHandlers, ServerRequest};
 use quorate_module_work_queue::{Answer, Command, Job, JobStatus, Query, Response, WorkQueue};
-use quorate_tests::wait_for;
+use quorate_tests::wait_until;
 use tokio::sync::mpsc;
 
 use crate::clients::client;
@@ -49,12 +49,11 @@ async fn server_initiates_request_and_client_responds() {
     let received = jobs.recv().await.unwrap();
     assert_eq!((received.id, received.attempt, &*received.payload), (job, 1, "test data"));
     let leader = cluster.wait_for_leader().await.unwrap();
-    wait_for("the request is acknowledged", async || {
+    wait_until("the request is acknowledged", async || {
         let metrics = cluster.metrics(leader).await.unwrap();
-        (metrics.get("quorate_server_requests_acked_total") == 1).then_some(())
+        metrics.get("quorate_server_requests_acked_total") == 1
     })
-    .await
-    .unwrap();
+    .await;
     let asked = other.query::<WorkQueue>(&Query::Job { job }).await.unwrap();
     assert!(
         matches!(&asked.answer, Answer::Job(JobStatus::Open(job)) if job.worker.is_some()),

@@ -8,9 +8,9 @@ use quorate_client::protocol::v2::{
 };
 use quorate_client::protocol::{Capabilities, CreationKey, SessionId, SessionSecret};
 use quorate_client::{ConnectionState, NodeConnection, Transport, ZmqTransport};
-use quorate_tests::{Cluster, wait_for};
+use quorate_tests::{Cluster, wait_until};
 
-use crate::clients::{TestTransport, client, nonce};
+use crate::clients::{nonce, watched_client};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 const SECOND_CHECK: Duration = Duration::from_millis(3500);
@@ -18,13 +18,7 @@ const SECOND_CHECK: Duration = Duration::from_millis(3500);
 #[tokio::test]
 async fn create_session_and_maintain_with_heartbeats() {
     let mut cluster = Cluster::start(3).await.unwrap();
-    let transport = TestTransport::default();
-    let client = client(cluster.endpoints())
-        .session_timeout(SESSION_TIMEOUT)
-        .transport(transport.clone())
-        .connect()
-        .await
-        .unwrap();
+    let (client, transport) = watched_client(&cluster, SESSION_TIMEOUT).await;
 
     // The server chose a random UUID.
     let session = client.session_id().unwrap();
@@ -41,12 +35,11 @@ async fn create_session_and_maintain_with_heartbeats() {
 
     assert_eq!(client.session_id(), Some(session));
     assert_eq!(*client.state().borrow(), ConnectionState::Connected);
-    wait_for("three keep-alives are answered", async || {
+    wait_until("three keep-alives are answered", async || {
         let answered = transport.count(|traffic| &traffic.keep_alive_responses);
-        (answered >= 3).then_some(())
+        answered >= 3
     })
-    .await
-    .unwrap();
+    .await;
     let sent = transport.count(|traffic| &traffic.keep_alives);
     assert!(sent >= 3, "{sent} keep-alives were sent");
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorate_client::{ConnectError, SessionEndReason};
-use quorate_tests::{Cluster, kv, wait_for};
+use quorate_tests::{Cluster, kv, wait_until};
 use tokio::time::Instant;
 
 use crate::clients::client;
@@ -23,11 +23,7 @@ async fn session_cleanup_after_client_timeout() {
     // The leader has received the last keep-alive up to one interval before this moment.
     let disconnected = Instant::now();
     watcher.disconnect().await;
-    wait_for("the session expires", async || {
-        (cluster.sessions().await.unwrap() == 0).then_some(())
-    })
-    .await
-    .unwrap();
+    wait_until("the session expires", async || cluster.sessions().await.unwrap() == 0).await;
     let keep_alive_interval = SESSION_TIMEOUT / 3;
     assert!(disconnected.elapsed() + keep_alive_interval >= SESSION_TIMEOUT);
 

@@ -14,7 +14,7 @@ const CASES_PER_RUN: u32 = 1000;
 
 #[test]
 fn deployment_is_refused_or_keeps_every_value() {
-    let Some(project) = Project::counter() else { return };
+    let project = Project::counter();
     fs::remove_file(project.path("tests/counter.test.ts")).unwrap();
     let files = ["changes.test.ts", "changes", "modules/changes-1.ts", "modules/changes-2.ts"];
     let mut copy = Command::new("cp");
@@ -44,7 +44,7 @@ export default defineModule({
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn renamed_field_is_refused_on_each_way_until_it_has_an_alias() {
-    let Some(project) = Project::counter() else { return };
+    let project = Project::counter();
     let settings = Settings { nodes: 1, module: "counter".to_owned(), ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let leader = cluster.wait_for_leader().await.unwrap();

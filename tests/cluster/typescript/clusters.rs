@@ -75,7 +75,7 @@ async fn wait_for_value(events: &mut Lines<BufReader<TcpStream>>, value: u64) {
 #[tokio::test]
 #[ignore = "soak"]
 async fn counter_goes_from_rust_to_typescript_and_back_under_load() {
-    let Some(project) = Project::counter() else { return };
+    let project = Project::counter();
     let module = project.build();
     let cluster = start_counter().await;
     let (value, is_done) = (Cell::new(0_u64), Cell::new(false));
@@ -120,7 +120,7 @@ async fn counter_goes_from_rust_to_typescript_and_back_under_load() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn time_random_numbers_and_garbage_leave_equal_data_when_leaders_die() {
-    let Some(project) = Project::counter() else { return };
+    let project = Project::counter();
     project.set_module(LOTTERY);
     let module = project.build();
     let mut cluster = start_counter().await;

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::guest_js;
-use super::project::{Project, node_modules, succeeded};
+use super::project::{Project, succeeded};
 use crate::interop::environment::Environment;
 
 /// These share one module, and the other packages a second one.
@@ -45,9 +45,6 @@ fn module_with(calls: &[String], root: &str) -> String {
 #[test]
 #[ignore = "soak"]
 fn most_used_packages_fit_and_answer_as_in_node() {
-    if node_modules().is_none() {
-        return;
-    }
     let project = Project::without_packages("counter");
     project.set_module("");
     let list = fs::read(guest_js().join("tests/packages.json")).unwrap();
@@ -136,15 +133,12 @@ fn test_in_workspace(manager: &Path, shared_version: &str) {
 #[test]
 #[ignore = "soak"]
 fn project_works_in_a_workspace_of_npm() {
-    if node_modules().is_some() {
-        test_in_workspace(Path::new("npm"), "*");
-    }
+    test_in_workspace(Path::new("npm"), "*");
 }
 
 #[test]
 #[ignore = "soak"]
 fn project_works_in_a_workspace_of_pnpm() {
-    let install = || Environment::node_with("node-pnpm-10", "require.resolve('pnpm')", "pnpm@10");
-    let Some(pnpm) = Environment::install(install, "pnpm") else { return };
+    let pnpm = Environment::node_with("node-pnpm-10", "require.resolve('pnpm')", "pnpm@10");
     test_in_workspace(&pnpm.file("node_modules/.bin/pnpm"), "workspace:*");
 }

@@ -11,25 +11,20 @@ use tempfile::TempDir;
 use super::guest_js;
 use crate::interop::environment::Environment;
 
-/// Returns the installed packages of `guest-js/package.json`. Without Node.js, skips the test.
-pub(super) fn node_modules() -> Option<PathBuf> {
-    Some(Environment::install(install, "TypeScript")?.file("node_modules"))
-}
-
-/// Starts the module that runs programs. Without Node.js or its packages, the test fails.
+/// Starts the module that runs programs.
 pub(crate) fn probe() -> Probe {
-    let packages = install().expect("npm installs the packages of guest-js/package.json");
-    Probe::start(&packages.file("node_modules")).unwrap()
+    Probe::start(&node_modules()).unwrap()
 }
 
-fn install() -> anyhow::Result<Environment> {
-    let manifest = fs::read(guest_js().join("package.json"))?;
-    let manifest: serde_json::Value = serde_json::from_slice(&manifest)?;
+/// Installs the packages of `guest-js/package.json`.
+fn node_modules() -> PathBuf {
+    let manifest = fs::read(guest_js().join("package.json")).unwrap();
+    let manifest: serde_json::Value = serde_json::from_slice(&manifest).unwrap();
     let packages = manifest["devDependencies"].as_object().unwrap().iter();
     let packages = packages.map(|(name, version)| format!("{name}@{}", version.as_str().unwrap()));
     let packages = packages.collect::<Vec<_>>().join(" ");
     let name = format!("node-guest-js-{:.8}", blake3::hash(packages.as_bytes()).to_hex());
-    Environment::node_with(&name, "require('esbuild')", &packages)
+    Environment::node_with(&name, "require('esbuild')", &packages).file("node_modules")
 }
 
 /// Returns the exit code, and standard output followed by standard error.
@@ -63,11 +58,11 @@ impl Project {
         project
     }
 
-    pub(super) fn counter() -> Option<Self> {
+    pub(super) fn counter() -> Self {
         Self::without_packages("counter").with_packages()
     }
 
-    pub(super) fn copy_of_guest_js() -> Option<Self> {
+    pub(super) fn copy_of_guest_js() -> Self {
         let project = Self::empty();
         let entries = fs::read_dir(guest_js()).unwrap().map(|entry| entry.unwrap().path());
         let sources = entries.filter(|it| !it.ends_with("node_modules") && !it.ends_with("target"));
@@ -76,15 +71,15 @@ impl Project {
     }
 
     /// Unpacks a project that a release has created.
-    pub(crate) fn unpack(archive: &Path) -> Option<Self> {
+    pub(crate) fn unpack(archive: &Path) -> Self {
         let project = Self { directory: tempfile::tempdir().unwrap() };
         quorate_tests::release::unpack(archive, project.directory.path()).unwrap();
         project.with_packages()
     }
 
-    fn with_packages(self) -> Option<Self> {
-        symlink(node_modules()?, self.path("node_modules")).unwrap();
-        Some(self)
+    fn with_packages(self) -> Self {
+        symlink(node_modules(), self.path("node_modules")).unwrap();
+        self
     }
 
     pub(crate) fn path(&self, file: &str) -> PathBuf {

@@ -1,18 +1,16 @@
 //! `quorate new`, `module build`, `module test` and `dev --watch`, as an author uses them.
 
 use std::ffi::OsString;
-use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::{Child, Stdio};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
-use std::{env, fs, io, thread};
+use std::{env, fs};
 
-use quorate_tests::{Profile, free_ports, quorate_binary};
+use quorate_tests::{Process, Profile, free_ports, quorate_binary};
 
 use super::guest_js;
-use super::project::{Project, node_modules, run, succeeded};
+use super::project::{Project, run, succeeded};
 
 /// Line 5 throws if `text` is empty.
 const ECHO: &str = r#"import { command, defineModule, t } from "quorate";
@@ -30,7 +28,7 @@ export default defineModule({
 
 #[test]
 fn failed_build_names_its_cause() {
-    let Some(project) = Project::counter() else { return };
+    let project = Project::counter();
     for (line, expected) in [
         (r#"const count: number = "one";"#, "src/module.ts(12,7): error TS2322"),
         (r#"import "node:fs";"#, r#"a module cannot import "node:fs""#),
@@ -53,7 +51,7 @@ fn failed_build_names_its_cause() {
 
 #[test]
 fn too_large_module_names_its_largest_inputs() {
-    let Some(project) = Project::counter() else { return };
+    let project = Project::counter();
     project.write("src/words.js", &format!("globalThis.words = '{}';", "word ".repeat(2 << 20)));
     project.set_module(&format!("{ECHO}import \"./words.js\";"));
     let (code, text) = run(&mut project.quorate(&["module", "build"]));
@@ -75,13 +73,8 @@ fn missing_tool_or_template_is_named() {
     assert!(code == Some(2) && text.contains("no template kv in TypeScript"), "{text}");
     assert!(!project.path("a").exists());
 
-    if node_modules().is_some() {
-        let (_, text) = run(project.quorate(&["module", "test"]).env_remove("NODE_PATH"));
-        assert!(
-            text.contains("error[toolchain-missing]") && text.contains("npm install"),
-            "{text}"
-        );
-    }
+    let (_, text) = run(project.quorate(&["module", "test"]).env_remove("NODE_PATH"));
+    assert!(text.contains("error[toolchain-missing]") && text.contains("npm install"), "{text}");
 }
 
 /// Returns a `PATH` with `quorate` in `directory`, and without Rust.
@@ -98,9 +91,6 @@ fn path_without_rust(directory: &Path) -> OsString {
 #[test]
 #[ignore = "soak"]
 fn templates_pass_their_tests_without_rust() {
-    if node_modules().is_none() {
-        return;
-    }
     let programs = tempfile::tempdir().unwrap();
     let path = path_without_rust(programs.path());
     for template in fs::read_dir(guest_js().join("templates")).unwrap() {
@@ -123,7 +113,7 @@ fn templates_pass_their_tests_without_rust() {
 #[test]
 #[ignore = "soak"]
 fn builds_in_two_directories_are_equal() {
-    let (Some(first), Some(second)) = (Project::counter(), Project::counter()) else { return };
+    let (first, second) = (Project::counter(), Project::counter());
     let module = first.build();
     assert!(fs::read(&module).unwrap() == fs::read(second.build()).unwrap());
 
@@ -134,63 +124,41 @@ fn builds_in_two_directories_are_equal() {
     assert!(client.contains("add("), "{client}");
 }
 
-/// A running `quorate dev --watch`, with the lines of its output.
-struct Watch(Child, Receiver<String>);
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        // Fails if the process has ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-impl Watch {
-    fn start(project: &Project, port: &str) -> Self {
-        let (output, input) = io::pipe().unwrap();
-        let mut dev = project.quorate(&["dev", "--watch", "--client-port", port]);
-        dev.env("TMPDIR", project.path("")).stdin(Stdio::null());
-        let child = dev.stdout(input.try_clone().unwrap()).stderr(input).spawn().unwrap();
-        let (sender, lines) = channel();
-        let mut output = BufReader::new(output).lines().map_while(Result::ok);
-        thread::spawn(move || output.try_for_each(|line| sender.send(line)));
-        Self(child, lines)
-    }
-
-    #[track_caller]
-    fn wait_for(&self, text: &str) {
-        let mut output = String::new();
-        while !output.contains(text) {
-            let line = self.1.recv_timeout(Duration::from_secs(600));
-            output += &(line.unwrap_or_else(|_| panic!("no `{text}` in:\n{output}")) + "\n");
-        }
+#[track_caller]
+fn wait_for(lines: &Receiver<String>, text: &str) {
+    let mut output = String::new();
+    while !output.contains(text) {
+        let line = lines.recv_timeout(Duration::from_secs(600));
+        output += &(line.unwrap_or_else(|_| panic!("no `{text}` in:\n{output}")) + "\n");
     }
 }
 
 #[test]
 #[ignore = "soak"]
 fn saved_file_is_built_and_deployed() {
-    let Some(project) = Project::counter() else { return };
+    let project = Project::counter();
     let manifest = r#"{"name":"echo","version":"0.1.0","type":"module","quorate":{"clients":["web/echo.ts"]}}"#;
     fs::write(project.path("package.json"), manifest).unwrap();
     project.set_module(&ECHO.replace("text: string", "text: number"));
     let port = free_ports().to_string();
-    let watch = Watch::start(&project, &port);
+    let mut dev = project.quorate(&["dev", "--watch", "--client-port", &port]);
+    dev.env("TMPDIR", project.path(""));
+    let (_dev, lines) = Process::with_log(dev);
     let endpoint = format!("tcp://127.0.0.1:{port}");
     let call = |json| {
         run(&mut project.quorate(&["call", json, "--endpoints", &endpoint, "--timeout", "60s"])).1
     };
-    watch.wait_for("not deployed");
+    wait_for(&lines, "not deployed");
 
     project.set_module(ECHO);
-    watch.wait_for("ready\n");
+    wait_for(&lines, "ready\n");
     assert!(fs::read_to_string(project.path("web/echo.ts")).unwrap().contains("shout("));
     assert_eq!(call(r#"{"shout":"a"}"#).trim(), r#""a!""#);
-    watch.wait_for("info: shouting");
+    wait_for(&lines, "info: shouting");
     assert!(call(r#"{"shout":""}"#).contains("panicked"));
-    watch.wait_for("panicked at src/module.ts:5: RangeError: nothing to shout");
+    wait_for(&lines, "panicked at src/module.ts:5: RangeError: nothing to shout");
 
     project.set_module(&ECHO.replace("}!", "}!!"));
-    watch.wait_for("built and deployed echo");
+    wait_for(&lines, "built and deployed echo");
     assert_eq!(call(r#"{"shout":"a"}"#).trim(), r#""a!!""#);
 }

@@ -1,13 +1,12 @@
 //! Runs the shell commands of docs/start/rust.md.
 
-use std::fs::{self, File};
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use quorate_tests::free_ports;
 
-use super::{CrateDir, has_no_compiler, quorate, succeeded, target_dir};
+use super::{CrateDir, succeeded, target_dir};
 
 const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
 
@@ -77,8 +76,8 @@ fn script(document: &str) -> String {
 
 /// Runs a script that ends at the first failed command.
 fn bash(folder: &Path, script: &str) -> Output {
-    let path: PathBuf = folder.join("script");
-    File::create(&path).unwrap().write_all(script.as_bytes()).unwrap();
+    fs::create_dir_all(folder).unwrap();
+    fs::write(folder.join("script"), script).unwrap();
     let port = free_ports().to_string();
     Command::new("bash")
         .args(["-euo", "pipefail", "script"])
@@ -94,23 +93,10 @@ fn bash(folder: &Path, script: &str) -> Output {
         .unwrap()
 }
 
-/// Returns true if modules can be compiled here. Otherwise, prints that the test is skipped.
-fn can_build(dir: &CrateDir, test: &str) -> bool {
-    fs::create_dir_all(&dir.folder).unwrap();
-    let made = quorate(&dir.folder, &["new", "probe", "--template", "empty"]);
-    succeeded("quorate new", &made);
-    let built = quorate(&dir.folder, &["module", "build", "probe", "--offline"]);
-    let stderr = String::from_utf8_lossy(&built.stderr);
-    !has_no_compiler(&stderr, test)
-}
-
 #[test]
 #[ignore = "soak"]
 fn walkthrough_works() {
     let dir = CrateDir::lock("walkthrough");
-    if !can_build(&dir, "the walkthrough") {
-        return;
-    }
     let steps = script(TUTORIAL)
         .replacen("quorate dev --watch", "", 1)
         .replacen("quorate module deploy v2.wasm", "start_users\nquorate module deploy v2.wasm", 1)
@@ -141,9 +127,6 @@ printed() {
 #[ignore = "soak"]
 fn tutorial_replaces_a_module_when_it_is_saved() {
     let dir = CrateDir::lock("readme");
-    if !can_build(&dir, "the first commands of the tutorial") {
-        return;
-    }
     let (first_part, _) = TUTORIAL.split_once("## Deploy it").unwrap();
     // The cluster needs no second shell.
     let start = script(first_part).replace("--watch", "--watch --offline > ../dev.log &");

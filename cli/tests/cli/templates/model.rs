@@ -2,7 +2,7 @@
 
 use std::{env, fs};
 
-use super::{CrateDir, has_no_compiler, quorate, succeeded, target_dir};
+use super::{CrateDir, quorate, succeeded, target_dir};
 
 const MODULE: &str = include_str!("../../../../guest-sdk/tests/collections/model/module.rs");
 /// Only `quorate-guest` asks serde_json to read floats exactly.
@@ -21,19 +21,14 @@ fn number(variable: &str, default: u64) -> u64 {
 #[test]
 #[ignore = "soak"]
 fn collections_behave_like_a_plain_map_in_the_engine() {
-    let dir = CrateDir::lock("model");
+    let dir = CrateDir::create("model", "empty");
     let folder = &dir.folder;
-    let made = quorate(folder.parent().unwrap(), &["new", "model", "--template", "empty"]);
-    succeeded("quorate new", &made);
     let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
     let (head, rest) = manifest.split_once("[dependencies]").unwrap();
     let tail = &rest[rest.find("\n[").unwrap()..];
     fs::write(folder.join("Cargo.toml"), [head, DEPENDENCIES, tail].concat()).unwrap();
     fs::write(folder.join("src/lib.rs"), MODULE).unwrap();
     let built = quorate(folder, &["module", "build", "--offline"]);
-    if has_no_compiler(&String::from_utf8_lossy(&built.stderr), "the model in the engine") {
-        return;
-    }
     succeeded("quorate module build", &built);
 
     let first = number("QUORATE_SEED", 0);

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::json;
 
-use super::{CrateDir, has_no_compiler, quorate, succeeded, target_dir};
+use super::{CrateDir, quorate, succeeded, target_dir};
 
 const NAMES: u64 = 2500;
 
@@ -72,17 +72,12 @@ fn migrations(bad_price: u64) -> String {
     )
 }
 
-/// Builds the crate with this source to `file`. Returns false if there is no compiler.
-fn build(folder: &Path, source: &str, file: &str) -> bool {
+/// Builds the crate with this source to `file`.
+fn build(folder: &Path, source: &str, file: &str) {
     fs::write(folder.join("src/lib.rs"), source).unwrap();
     let built = quorate(folder, &["module", "build", "--offline"]);
-    let stderr = String::from_utf8_lossy(&built.stderr);
-    if has_no_compiler(&stderr, "migrating in steps") {
-        return false;
-    }
     succeeded("quorate module build", &built);
     fs::copy(target_dir().join("prices.wasm"), folder.join(file)).unwrap();
-    true
 }
 
 fn script() -> String {
@@ -114,14 +109,9 @@ fn script() -> String {
 #[test]
 #[ignore = "soak"]
 fn failed_migration_step_undoes_the_others() {
-    let dir = CrateDir::lock("prices");
+    let dir = CrateDir::create("prices", "empty");
     let folder = &dir.folder;
-    let parent = folder.parent().unwrap();
-    let made = quorate(parent, &["new", "prices", "--template", "empty"]);
-    succeeded("quorate new", &made);
-    if !build(folder, &source(1, ""), "one.wasm") {
-        return;
-    }
+    build(folder, &source(1, ""), "one.wasm");
     build(folder, &source(2, &migrations(2400)), "unfit.wasm");
     build(folder, &source(2, &migrations(u64::MAX)), "two.wasm");
     fs::write(folder.join("steps.jsonl"), script()).unwrap();

@@ -1,16 +1,16 @@
 //! Saves files while `quorate dev --watch` runs.
 
 use std::fs;
-use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::thread;
+use std::process::Command;
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use quorate_tests::free_ports;
+use quorate_tests::{Process, free_ports};
+use rustix::process::Signal;
 
-use super::{CrateDir, has_no_compiler, quorate, succeeded, target_dir};
+use super::{CrateDir, quorate, target_dir};
 
 /// Time for the first build, which compiles all dependencies.
 const DEADLINE: Duration = Duration::from_secs(1200);
@@ -19,38 +19,20 @@ const NOT_DEPLOYED: &str = "not deployed";
 
 /// A running `quorate dev --watch`. It is killed if the test fails.
 struct Loop {
-    child: Child,
+    child: Process,
     /// Standard output and standard error.
     lines: Receiver<String>,
     folder: PathBuf,
     endpoint: String,
 }
 
-impl Drop for Loop {
-    fn drop(&mut self) {
-        // Fails if the process has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 impl Loop {
     fn start(folder: &Path, flags: &[&str]) -> Self {
         let port = free_ports().to_string();
-        let (output, input) = io::pipe().unwrap();
-        let child = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .args(["dev", "--watch", "--offline", "--client-port", &port])
-            .args(flags)
-            .current_dir(folder)
-            .env("CARGO_TARGET_DIR", target_dir())
-            .stdin(Stdio::null())
-            .stdout(input.try_clone().unwrap())
-            .stderr(input)
-            .spawn()
-            .unwrap();
-        let (sender, lines) = channel();
-        let mut output = BufReader::new(output).lines().map_while(Result::ok);
-        thread::spawn(move || output.try_for_each(|line| sender.send(line)));
+        let mut dev = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        dev.args(["dev", "--watch", "--offline", "--client-port", &port]).args(flags);
+        dev.current_dir(folder).env("CARGO_TARGET_DIR", target_dir());
+        let (child, lines) = Process::with_log(dev);
         Self { child, lines, folder: folder.into(), endpoint: format!("tcp://127.0.0.1:{port}") }
     }
 
@@ -91,20 +73,12 @@ impl Loop {
 
     /// Sends SIGTERM, and waits until all processes of the loop have closed their output.
     fn stop(mut self) {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").arg(id).status().unwrap().success());
+        self.child.signal(Signal::TERM);
         assert!(self.child.wait().unwrap().success());
         let deadline = Instant::now() + Duration::from_secs(60);
         while self.lines.recv_timeout(deadline - Instant::now()).is_ok() {}
         assert!(Instant::now() < deadline, "a child is still running");
     }
-}
-
-fn create(name: &str, template: &str) -> CrateDir {
-    let dir = CrateDir::lock(name);
-    let made = quorate(dir.folder.parent().unwrap(), &["new", name, "--template", template]);
-    succeeded("quorate new", &made);
-    dir
 }
 
 fn append(file: PathBuf, text: &str) {
@@ -114,15 +88,12 @@ fn append(file: PathBuf, text: &str) {
 #[test]
 #[ignore = "soak"]
 fn saved_file_is_built_and_deployed_over_the_data() {
-    let dir = create("watched", "seats");
+    let dir = CrateDir::create("watched", "seats");
     let path = |file: &str| dir.folder.join(file);
     append(path("Cargo.toml"), "\n[package.metadata.quorate]\nclients = [\"web/seats.ts\"]\n");
     append(path("src/lib.rs"), "\nconst _: u8 = \"mistake\";\n");
     let dev = Loop::start(&dir.folder, &[]);
     let output = dev.read_until(NOT_DEPLOYED);
-    if has_no_compiler(&output, "the loop") {
-        return;
-    }
     assert!(output.contains("mismatched types") && output.contains("src/lib.rs:"), "{output}");
     dev.edit("const _: u8 = \"mistake\";", "");
     dev.read_until("ready");
@@ -218,13 +189,11 @@ export_module!(Stock);
 #[test]
 #[ignore = "soak"]
 fn loop_reports_broken_clients_and_data_that_does_not_fit() {
-    let dir = create("stock", "empty");
+    let dir = CrateDir::create("stock", "empty");
     fs::write(dir.folder.join("src/lib.rs"), STOCK).unwrap();
     let flags = ["--nodes", "1", "--data-dir", "data"];
     let dev = Loop::start(&dir.folder, &flags);
-    if has_no_compiler(&dev.read_until("deployed"), "the loop") {
-        return;
-    }
+    dev.read_until(DEPLOYED);
 
     dev.edit("{ Fill(u32) }", r#"{ #[serde(alias = "Fill")] Add(u32) }"#);
     dev.edit("Command::Fill", "Command::Add");
@@ -257,12 +226,10 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
 #[test]
 #[ignore = "soak"]
 fn loop_starts_empty_if_the_user_has_agreed() {
-    let dir = create("emptied", "empty");
+    let dir = CrateDir::create("emptied", "empty");
     fs::write(dir.folder.join("src/lib.rs"), STOCK).unwrap();
     let dev = Loop::start(&dir.folder, &["--nodes", "1", "--yes"]);
-    if has_no_compiler(&dev.read_until("deployed"), "the loop") {
-        return;
-    }
+    dev.read_until(DEPLOYED);
     assert_eq!(dev.ask(&["call", r#"{"Fill":0}"#]), "null");
     dev.edit("STATE_VERSION: u32 = 1", "STATE_VERSION: u32 = 2");
     assert!(dev.read_until(DEPLOYED).contains("module-state-version"));

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_client::Client;
-use quorate_tests::{Cluster, DEADLINE, Settings, wait_for};
+use quorate_tests::{Cluster, DEADLINE, Settings, wait_until};
 use tokio::task::JoinHandle;
 
 const CLIENTS: usize = 2;
@@ -77,11 +77,10 @@ impl Load {
     /// Waits until `more` further commands are acknowledged.
     pub(crate) async fn continues(&self, more: u64) {
         let target = self.acknowledged.load(Ordering::Relaxed) + more;
-        wait_for("commands are acknowledged", async || {
-            (self.acknowledged.load(Ordering::Relaxed) >= target).then_some(())
+        wait_until("commands are acknowledged", async || {
+            self.acknowledged.load(Ordering::Relaxed) >= target
         })
-        .await
-        .unwrap();
+        .await;
     }
 
     /// Stops the clients. Then checks all responses, the counter, and that all nodes have the same

@@ -2,10 +2,8 @@
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use quorate_protocol::NodeId;
-use quorate_tests::skipped;
 
 use super::load::{Load, cluster};
 use super::votes::Votes;
@@ -34,24 +32,9 @@ fn with_trace(mut wrapper: Vec<String>, file: &Path) -> Vec<String> {
     wrapper
 }
 
-/// Returns true if strace works here. Otherwise reports that the test is skipped.
-fn can_trace() -> bool {
-    let wrapper = strace(&["-e", "trace=fdatasync"]);
-    let tried =
-        Command::new(&wrapper[0]).args(&wrapper[1..]).arg("true").stderr(Stdio::null()).status();
-    let can = tried.is_ok_and(|status| status.success());
-    if !can {
-        skipped("a test of failing syscalls: strace is missing, or may not trace");
-    }
-    can
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn node_killed_during_a_sync_loses_no_acknowledged_command() {
-    if !can_trace() {
-        return;
-    }
     let mut cluster = cluster(1).await;
     let mut votes = Votes::default();
     let load = Load::start(&cluster).await;
@@ -72,9 +55,6 @@ async fn node_killed_during_a_sync_loses_no_acknowledged_command() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn node_whose_sync_fails_ends_and_loses_no_acknowledged_command() {
-    if !can_trace() {
-        return;
-    }
     let mut cluster = cluster(1).await;
     let mut votes = Votes::default();
     let load = Load::start(&cluster).await;
@@ -106,9 +86,6 @@ async fn node_whose_sync_fails_ends_and_loses_no_acknowledged_command() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn directory_is_synced_after_each_rename() {
-    if !can_trace() {
-        return;
-    }
     let mut cluster = cluster(1).await;
     let directory = cluster.data_dir(NODE);
     let trace = cluster.folder().join("trace");

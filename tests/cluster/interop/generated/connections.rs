@@ -5,16 +5,16 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::Command;
 
-use quorate_tests::{Cluster, Settings};
+use quorate_tests::{Cluster, Settings, succeed};
 
 use super::super::environment::Environment;
-use super::project::{Project, SOURCES, prebuilt, succeed};
+use super::project::{Project, SOURCES, prebuilt};
 use super::urls;
 
 #[tokio::test]
 #[ignore = "soak"]
 async fn generated_clients_use_the_tls_of_a_node_and_close_their_sessions() {
-    let Some(project) = Project::new() else { return };
+    let project = Project::new();
     let settings = Settings { nodes: 1, secure: true, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let (node, keys) = (cluster.ids()[0], cluster.keys().display().to_string());
@@ -65,7 +65,7 @@ fn serve(status: u16, body: &'static str) -> String {
 #[test]
 #[ignore = "soak"]
 fn generated_clients_say_not_applied_only_if_it_is_certain() {
-    let Some(project) = Project::new() else { return };
+    let project = Project::new();
     let url = |listener: &TcpListener| format!("http://{}", listener.local_addr().unwrap());
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     // The end of a connection keeps its port from other servers, and refuses connections.
@@ -88,10 +88,8 @@ fn generated_clients_say_not_applied_only_if_it_is_certain() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn page_with_too_many_streams_fails_at_once_and_goes_on() {
-    let Some(browser) = Environment::install(Environment::browser, "streams of a page") else {
-        return;
-    };
-    let Some(project) = Project::new() else { return };
+    let browser = Environment::browser();
+    let project = Project::new();
     let settings = Settings { nodes: 1, http: true, ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
     project.generate("client", &prebuilt("kv"), &[]);

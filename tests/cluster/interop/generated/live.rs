@@ -92,7 +92,7 @@ async fn live_queries_go_on_at_another_node_but_never_go_back() {
     let settings = Settings { http: true, relay: Some(relay), ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let (typescript, python) = (include_str!("follow.ts"), include_str!("follow.py"));
-    let Some(project) = Project::with_programs(&cluster, typescript, python) else { return };
+    let project = Project::with_programs(&cluster, typescript, python);
     let project = Rc::new(project);
     for fault in ["stopped", "killed leader", "silent", "cut off"] {
         let node = match fault {
@@ -134,7 +134,7 @@ async fn live_queries_go_on_at_another_node_but_never_go_back() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn live_queries_share_a_connection_and_a_refused_token_is_asked_for_again() {
-    let Some(project) = Project::new() else { return };
+    let project = Project::new();
     let settings = Settings { nodes: 1, secure: true, http: true, ..Settings::default() };
     let cluster = Cluster::start_with(settings).await.unwrap();
     project.generate("client", &prebuilt("kv"), &[]);

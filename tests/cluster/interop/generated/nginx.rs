@@ -2,18 +2,17 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command};
+use std::process::Command;
 
-use quorate_tests::{Cluster, skipped, wait_for};
+use quorate_tests::{Cluster, Process, wait_for};
 
 pub(super) struct Nginx {
-    process: Child,
+    _process: Process,
     address: SocketAddr,
 }
 
 impl Nginx {
-    /// Returns `None` if nginx is not installed.
-    pub(super) async fn start(cluster: &Cluster) -> Option<Self> {
+    pub(super) async fn start(cluster: &Cluster) -> Self {
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let server = |id| format!("server {};", cluster.http_address(id));
         let servers: String = cluster.ids().into_iter().map(server).collect();
@@ -31,21 +30,12 @@ impl Nginx {
         fs::write(cluster.folder().join("nginx.conf"), configuration).unwrap();
         let mut command = Command::new("nginx");
         command.args(["-c", "nginx.conf", "-e", "nginx.log", "-p"]).arg(cluster.folder());
-        let process = command.spawn().inspect_err(|why| skipped(format_args!("nginx: {why}")));
-        let nginx = Self { process: process.ok()?, address };
+        let nginx = Self { _process: Process::spawn(&mut command), address };
         wait_for("nginx listens", async || TcpStream::connect(address).ok()).await.unwrap();
-        Some(nginx)
+        nginx
     }
 
     pub(super) fn url(&self) -> String {
         format!("http://{}", self.address)
-    }
-}
-
-impl Drop for Nginx {
-    fn drop(&mut self) {
-        // Fails if the process has ended already.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

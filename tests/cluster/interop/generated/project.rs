@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate_tests::{Cluster, Profile, quorate_binary};
+use quorate_tests::{Cluster, quorate, succeed};
 use tempfile::TempDir;
 
 use super::super::environment::Environment;
@@ -13,34 +13,31 @@ pub(super) const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/i
 
 pub(super) struct Project {
     directory: TempDir,
-    quorate: PathBuf,
     node: Environment,
     python: Environment,
 }
 
 impl Project {
-    /// Returns `None` if TypeScript or mypy cannot be installed.
-    pub(super) fn new() -> Option<Self> {
+    pub(super) fn new() -> Self {
         let project = Self {
-            node: Environment::install(Environment::typescript, "generated clients")?,
-            python: Environment::install(Environment::mypy, "generated clients")?,
+            node: Environment::typescript(),
+            python: Environment::mypy(),
             directory: TempDir::new().unwrap(),
-            quorate: quorate_binary(Profile::current()).unwrap(),
         };
         project.copy(&["node.d.ts"]);
-        Some(project)
+        project
     }
 
     /// Compiles `main.ts` and writes `main.py`. Both import the client of the cluster as `client`.
-    pub(super) fn with_programs(cluster: &Cluster, typescript: &str, python: &str) -> Option<Self> {
-        let project = Self::new()?;
+    pub(super) fn with_programs(cluster: &Cluster, typescript: &str, python: &str) -> Self {
+        let project = Self::new();
         for (language, program) in [("ts", typescript), ("py", python)] {
             let client = succeed(&mut cluster.quorate_command(&["generate", language]));
             project.write(&format!("client.{language}"), client);
             project.write(&format!("main.{language}"), program);
         }
         project.compile("main.ts");
-        Some(project)
+        project
     }
 
     pub(super) fn path(&self, file: &str) -> PathBuf {
@@ -60,7 +57,7 @@ impl Project {
     }
 
     pub(super) fn quorate(&self, arguments: &[&str]) {
-        succeed(Command::new(&self.quorate).args(arguments).current_dir(&self.directory));
+        succeed(quorate().args(arguments).current_dir(&self.directory));
     }
 
     /// Writes `NAME.ts` and `NAME.py`.
@@ -110,15 +107,6 @@ impl Drop for Project {
             self.directory.disable_cleanup(true);
         }
     }
-}
-
-/// Returns the output.
-pub(super) fn succeed(command: &mut Command) -> String {
-    let output = command.output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {text}{errors}");
-    text
 }
 
 pub(super) fn prebuilt(module: &str) -> String {

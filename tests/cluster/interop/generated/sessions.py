@@ -74,10 +74,10 @@ async def main() -> None:
         assert await anext(cancelled, None) is None
 
     session = kv.session()
-    changes = session.requests(WATCH)
-    await anext(changes)
-    pending = asyncio.ensure_future(anext(changes, None))
-    await asyncio.sleep(0.2)
+    pending = asyncio.ensure_future(anext(session.requests(), None))
+    # The task begins to read as soon as it has a session.
+    while not session._link.session and not pending.done():
+        await asyncio.sleep(0.01)
     await session.close_session()
     assert await pending is None
 

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use quorate_tests::{Cluster, Settings};
+use quorate_tests::{Cluster, Settings, succeed};
 
 use super::super::environment::Environment;
-use super::project::{Project, SOURCES, prebuilt, succeed};
+use super::project::{Project, SOURCES, prebuilt};
 use super::random::Module;
 use super::urls;
 
@@ -29,7 +29,7 @@ async fn start(module: &str) -> Cluster {
 #[tokio::test]
 #[ignore = "soak"]
 async fn clients_of_random_schemas_compile_and_carry_every_value() {
-    let Some(project) = Project::new() else { return };
+    let project = Project::new();
     let first = std::env::var(SEED).map_or(0, |seed| seed.parse().unwrap());
     let (mut typescript, mut python) = (String::new(), String::new());
     let mut echoes = Vec::new();
@@ -62,7 +62,7 @@ async fn clients_of_random_schemas_compile_and_carry_every_value() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn programs_for_released_clients_work_with_these_and_with_new_ones() {
-    let Some(project) = Project::new() else { return };
+    let project = Project::new();
     let release = format!("{SOURCES}/releases/386b63d");
     for file in fs::read_dir(&release).unwrap() {
         project.copy(&[file.unwrap().path().to_str().unwrap()]);
@@ -84,7 +84,7 @@ async fn programs_for_released_clients_work_with_these_and_with_new_ones() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn results_and_named_errors_have_their_own_types() {
-    let Some(project) = Project::new() else { return };
+    let project = Project::new();
     project.copy(&["bank.json", "results.ts", "results.py"]);
     project.write("bank.wasm", wat::parse_str(include_str!("bank.wat")).unwrap());
     project.quorate(&["module", "schema", "bank.wasm", "--from", "bank.json"]);
@@ -98,14 +98,14 @@ async fn results_and_named_errors_have_their_own_types() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn openapi_document_of_a_random_schema_is_valid() {
-    let Some(project) = Project::new() else { return };
+    let project = Project::new();
     project.write("schema.json", Module::new(0).schema().to_string());
     let cluster = start(&write_echo(&project, "echo.wasm", "echo", "schema.json")).await;
     validate_openapi(&cluster);
 }
 
 fn validate_openapi(cluster: &Cluster) {
-    let Some(validator) = Environment::install(Environment::openapi, "OpenAPI") else { return };
+    let validator = Environment::openapi();
     // `validate_url` reads JSON as YAML, where U+2028 in a name ends the line.
     let check = "import json, sys, urllib.request, openapi_spec_validator as it; \
                  it.validate(json.load(urllib.request.urlopen(sys.argv[1])))";

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, Profile, Settings, quorate_binary};
+use quorate_tests::{Cluster, Settings, quorate, succeed};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 use super::super::environment::Environment;
-use super::project::{Project, SOURCES, succeed};
+use super::project::{Project, SOURCES};
 use super::urls;
 
 fn ledger() -> PathBuf {
@@ -19,26 +19,16 @@ fn ledger() -> PathBuf {
 
 /// Builds the module, and returns its file.
 fn build_ledger() -> String {
-    let mut build = Command::new(quorate_binary(Profile::current()).unwrap());
-    let report = succeed(build.args(["module", "build", "--output", "json"]).arg(ledger()));
+    let report = succeed(quorate().args(["module", "build", "--output", "json"]).arg(ledger()));
     serde_json::from_str::<Value>(&report).unwrap()["path"].as_str().unwrap().to_owned()
-}
-
-#[test]
-fn page_passes_the_linter() {
-    let Some(biome) = Environment::install(Environment::biome, "the page") else { return };
-    let mut check = biome.command();
-    check.arg(biome.file("node_modules/@biomejs/biome/bin/biome"));
-    succeed(check.args(["check", "--error-on-warnings"]).current_dir(ledger().join("web")));
 }
 
 #[test]
 #[ignore = "soak"]
 fn compiled_module_says_what_is_open_and_serves_the_users_of_a_script() {
-    let Some(project) = Project::new() else { return };
+    let project = Project::new();
     let module = build_ledger();
-    let mut show = Command::new(quorate_binary(Profile::current()).unwrap());
-    let schema = succeed(show.args(["module", "schema", &module, "--output", "json"]));
+    let schema = succeed(quorate().args(["module", "schema", &module, "--output", "json"]));
     let schema: Value = serde_json::from_str(&schema).unwrap();
     let calls = ["Command", "Query"].map(|kind| schema["$defs"][kind]["oneOf"].as_array().unwrap());
     let open = calls.into_iter().flatten().filter(|call| call["x-users"] == true);
@@ -59,8 +49,8 @@ fn compiled_module_says_what_is_open_and_serves_the_users_of_a_script() {
 #[tokio::test]
 #[ignore = "soak"]
 async fn users_see_their_own_money_live_while_the_leader_dies_and_tokens_expire() {
-    let Some(environment) = Environment::install(Environment::web, "the page") else { return };
-    let Some(project) = Project::new() else { return };
+    let environment = Environment::web();
+    let project = Project::new();
     let module = build_ledger();
     let page = project.path("web");
     succeed(Command::new("cp").arg("-r").arg(ledger().join("web")).arg(&page));
