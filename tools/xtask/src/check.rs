@@ -1,13 +1,14 @@
 //! `cargo xtask check`: checks formatting, lints and dependencies.
 
+use std::process::Command;
+
 use anyhow::Result;
 use quorate_toolchain::process;
 
-use crate::{dependencies, workspace};
+use crate::{dependencies, scripts, workspace};
 
 pub(crate) fn run() -> Result<()> {
-    formatting()?;
-    dependencies::check()?;
+    without_compiling()?;
     process::run(
         workspace::cargo()
             .args(["clippy", "--workspace", "--all-targets"])
@@ -16,6 +17,10 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-pub(crate) fn formatting() -> Result<()> {
-    Ok(process::run(workspace::cargo().args(["fmt", "--all", "--check"]))?)
+/// Runs the checks that take seconds. The first one names all missing tools.
+pub(crate) fn without_compiling() -> Result<()> {
+    process::run(&mut Command::new(workspace::root().join("tools/check-tools")))?;
+    process::run(workspace::cargo().args(["fmt", "--all", "--check"]))?;
+    dependencies::check()?;
+    scripts::lint()
 }

@@ -7,6 +7,8 @@ mod js_runtime;
 mod module_c;
 mod modules;
 mod package;
+mod python;
+mod scripts;
 mod soak;
 mod test;
 mod workspace;
@@ -27,7 +29,7 @@ struct XtaskArgs {
 
 #[derive(Subcommand)]
 enum XtaskCommand {
-    /// Check formatting, lints, and the licences and sources of dependencies
+    /// Check formatting, lints of Rust and of scripts, and the licences and sources of dependencies
     Check,
     /// Check the same, and run all tests but the long ones
     Test,

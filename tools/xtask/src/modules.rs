@@ -19,9 +19,6 @@ use crate::{module_c, workspace};
 /// The prebuilt modules in Rust. The package of `NAME` is `quorate-module-NAME`.
 const MODULES: [&str; 4] = ["counter", "kv", "probe", "work-queue"];
 
-/// Environment variable that tells tests to fail, not to skip, if there is no compiler for modules.
-pub(crate) const COMPILER_REQUIRED: &str = "QUORATE_TEST_MODULES";
-
 /// File in `modules/prebuilt` with a digest of the sources that were built or compared last.
 const SOURCES: &str = "SOURCES";
 

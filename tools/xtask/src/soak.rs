@@ -97,10 +97,7 @@ fn find_tests() -> Result<Vec<SoakTest>> {
 fn run_test(test: &SoakTest, seed: u32) -> Result<()> {
     let began = Instant::now();
     let mut command = test.executable.command();
-    command
-        .args(["--ignored", "--exact", &test.name])
-        .env("QUORATE_SEED", seed.to_string())
-        .env(modules::COMPILER_REQUIRED, "1");
+    command.args(["--ignored", "--exact", &test.name]).env("QUORATE_SEED", seed.to_string());
     let output = command.output().with_context(|| format!("run {command:?}"))?;
     let seconds = began.elapsed().as_secs();
     let stderr = String::from_utf8_lossy(&output.stderr);

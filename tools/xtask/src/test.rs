@@ -10,7 +10,7 @@ use std::thread::{self, available_parallelism};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{check, dependencies, executables, modules, workspace};
+use crate::{check, executables, modules, workspace};
 
 /// Environment variable with the number of tests that one executable runs at the same time.
 const TEST_THREADS: &str = "RUST_TEST_THREADS";
@@ -18,8 +18,7 @@ const TEST_THREADS: &str = "RUST_TEST_THREADS";
 const EXECUTABLES_AT_ONCE: usize = 2;
 
 pub(crate) fn run() -> Result<()> {
-    check::formatting()?;
-    dependencies::check()?;
+    check::without_compiling()?;
     let mut executables = executables::build()?;
     // The largest ones take the longest, so they must not start last.
     executables.sort_by_key(|it| Reverse(fs::metadata(&it.path).map_or(0, |file| file.len())));
@@ -67,7 +66,13 @@ fn run_suite(name: &str, mut command: Command) -> Result<()> {
     let status = command.status().with_context(|| format!("run {command:?}"))?;
     let mut stdout = io::stdout().lock();
     writeln!(stdout, "--- {name}")?;
-    stdout.write_all(&fs::read(&path)?)?;
+    let output = fs::read(&path)?;
+    stdout.write_all(&output)?;
     ensure!(status.success(), "{name} failed ({status}): see {}", path.display());
+    // Only long tests may be skipped. The output of another test can come first in the line.
+    let output = String::from_utf8_lossy(&output);
+    let skips: Vec<_> =
+        output.lines().filter_map(|it| Some(it.split_once("SKIPPED: ")?.1)).collect();
+    ensure!(skips.is_empty(), "{name} skipped {} tests:\n  {}", skips.len(), skips.join("\n  "));
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use quorate_toolchain::{cache_dir, process};
 
-use crate::workspace;
+use crate::{python, workspace};
 
 const TARGET: &str = "aarch64-apple-darwin";
 /// The standard library must be of exactly the compiler's version.
@@ -18,7 +18,7 @@ const ZIG: &str = "0.17";
 
 pub(crate) fn check() -> Result<()> {
     let cache = cache_dir()?.with_file_name("quorate-tests");
-    let (rust, python) = (install_rust(&cache)?, install_zig(&cache)?);
+    let (rust, python) = (install_rust(&cache)?, python::with_package("ziglang", ZIG)?);
     let zig = format!("{} -m ziglang", python.display());
     let mut cargo = Command::new(rust.join("cargo"));
     cargo
@@ -48,16 +48,4 @@ fn install_rust(cache: &Path) -> Result<PathBuf> {
         process::run(&mut create).context("install Rust for macOS, which needs micromamba")?;
     }
     Ok(prefix.join("bin"))
-}
-
-/// Returns a Python that has the module `ziglang`.
-fn install_zig(cache: &Path) -> Result<PathBuf> {
-    let environment = cache.join(format!("python-ziglang-{ZIG}"));
-    let python = environment.join("bin/python");
-    if process::read(Command::new(&python).args(["-c", "import ziglang"])).is_err() {
-        process::run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
-        let install = ["-m", "pip", "install", "--only-binary", ":all:"];
-        process::run(Command::new(&python).args(install).arg(format!("ziglang=={ZIG}.*")))?;
-    }
-    Ok(python)
 }
