@@ -166,9 +166,7 @@ fn nodes_can_be_stopped_and_started_without_a_loss() {
     assert!(dev.order("start 1").ends_with(" leads"));
     // The end of the input changes nothing.
     drop(dev.child.stdin.take());
-    // The nodes may need a moment to notice the majority.
-    let mut answers = (0..100).map(|_| dev.post("query", "null"));
-    assert_eq!(answers.find(|answer| !answer.contains("no majority")).unwrap(), "3");
+    assert_eq!(dev.post("query", "null"), "3");
     assert_eq!(dev.stop(Signal::INT), Some(0));
 }
 

@@ -12,7 +12,7 @@ use quorate_engine::CompilerProcess;
 use quorate_node::Node;
 use quorate_storage::file_disk::FileDisk;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::input::Input;
 use super::{DevArgs, config, history, node_directory};
@@ -206,6 +206,8 @@ impl<'a> Cluster<'a> {
         if running <= all / 2 {
             return Err(format!("no node leads, because {running} of {all} nodes are no majority"));
         }
+        // Until a node has noticed the majority, it refuses requests.
+        let _ = timeout(WAIT_MAX, join_all(self.nodes().map(Node::ready))).await;
         let leader = poll(|| self.nodes.iter().find(|(_, node)| node.is_serving())).await;
         leader.map(|(id, _)| *id).ok_or_else(|| "no node leads yet".to_owned())
     }

@@ -77,6 +77,7 @@ fn script(document: &str) -> String {
 /// Runs a script that ends at the first failed command.
 fn bash(folder: &Path, script: &str) -> Output {
     fs::create_dir_all(folder).unwrap();
+    fs::create_dir_all(target_dir()).unwrap();
     fs::write(folder.join("script"), script).unwrap();
     let port = free_ports().to_string();
     Command::new("bash")
