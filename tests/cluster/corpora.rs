@@ -1,5 +1,8 @@
 //! Runs the code of the fuzz targets on the inputs in `tools/fuzz/corpus`.
 
+#[path = "../../tools/fuzz/decoder.rs"]
+mod decoder;
+
 use std::fs;
 use std::path::Path;
 

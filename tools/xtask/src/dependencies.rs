@@ -9,7 +9,7 @@ use crate::workspace;
 
 /// These licences ask only for a notice, which `packaging/notices` writes. So users may link Quorate's
 /// libraries into any program.
-const LICENCES: [&str; 10] = [
+const LICENCES: [&str; 11] = [
     "Apache-2.0",
     "BSD-2-Clause",
     "BSD-3-Clause",
@@ -18,6 +18,7 @@ const LICENCES: [&str; 10] = [
     "ISC",
     "MIT",
     "MIT-0",
+    "NCSA",
     "Unicode-3.0",
     "Zlib",
 ];
