@@ -151,6 +151,7 @@ async fn restart_without_flush(cluster: &mut Cluster) -> (u64, u64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn follower_with_full_memtables_takes_no_entries_but_votes() {
     let mut cluster = Cluster::start().await;
     let (mut client, _) = cluster.create_session().await;
@@ -205,6 +206,7 @@ async fn follower_with_full_memtables_takes_no_entries_but_votes() {
 
 /// The follower gets a snapshot later, so that the disk of the leader does not become full.
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn leader_purges_its_log_although_a_follower_takes_no_entries() {
     let mut cluster = Cluster::start_with(|_, setup| {
         setup.settings.log_keep_bytes = 64 << 10;

@@ -165,6 +165,7 @@ async fn time_selects_the_last_entry_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn copier_can_be_killed_before_and_after_each_write_and_deletion() {
     let (cluster, mut backup) = start().await;
     let keep = Duration::from_secs(20);

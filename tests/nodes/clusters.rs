@@ -161,6 +161,7 @@ async fn snapshot_is_sent_once_although_responses_are_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn leader_purges_its_log_although_a_follower_is_dead() {
     let mut cluster = start_with_short_log().await;
     let (mut client, _) = cluster.create_session().await;

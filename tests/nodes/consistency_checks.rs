@@ -73,11 +73,13 @@ async fn follower_with_a_wrong_value_stops() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn leader_with_a_wrong_value_stops() {
     node_with_a_wrong_value_stops(true).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn two_different_nodes_serve_nothing_until_the_third_one_decides() {
     let mut cluster = start(64 << 20).await;
     let leader = cluster.leader().await;

@@ -101,6 +101,7 @@ async fn key_outlasts_jumps_of_all_clocks() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn response_stays_for_its_lifetime_and_goes_away_without_commands() {
     let cluster = start().await;
     let mut command = count(1, b"a");

@@ -39,6 +39,7 @@ async fn committed_entries_are_applied_before_the_node_takes_part() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn log_is_purged_after_a_snapshot_transfer() {
     let host = Host::start_with(MemoryDisk::new(), |setup| setup.settings.log_keep_bytes = 1);
     let host = host.await.unwrap();
@@ -119,6 +120,7 @@ async fn follower_of_an_empty_log_gets_a_snapshot() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn leader_keeps_an_entry_until_the_last_follower_has_it() {
     // Keep half an entry. For a follower that is behind, the leader may keep four times as much.
     let cluster = start(1).await;

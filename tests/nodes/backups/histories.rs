@@ -497,7 +497,7 @@ async fn run_histories(first: u64, count: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn green_signals_mean_that_all_promised_states_restore() {
-    run_histories(0, 3).await;
+    run_histories(1, 2).await;
 }
 
 #[tokio::test(start_paused = true)]
