@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::calls;
 use crate::cluster::Cluster;
+use crate::gathered::RUNNING_CALLS_MAX;
 use crate::limits::{ApiLimits, Counted};
 use crate::link::LeaderLink;
 use crate::problem::Problem;
@@ -71,7 +72,8 @@ pub struct Api {
     /// Time in which the leader must answer a command or query.
     pub(crate) answer_time: Duration,
     /// Bytes that the bodies of further requests may have.
-    pub(crate) body_bytes: Semaphore,
+    pub(crate) body_bytes: Arc<Semaphore>,
+    pub(crate) gathered_calls: Semaphore,
     pub(crate) users: Users,
     started: OnceLock<StartedApi>,
 }
@@ -88,7 +90,7 @@ pub(crate) struct StartedApi {
 impl Api {
     fn new(options: ApiOptions, driver: Driver) -> Self {
         let (log_limit, body_bytes) =
-            (RateLimit::new(1, driver.now()), Semaphore::new(BODY_BYTES_TOTAL));
+            (RateLimit::new(1, driver.now()), Arc::new(Semaphore::new(BODY_BYTES_TOTAL)));
         let answer_time = calls::ANSWER_TIME_MAX;
         let users = Users::start(&options.users, options.limits, &options.metrics, &driver);
         Self {
@@ -97,6 +99,7 @@ impl Api {
             log_limit,
             answer_time,
             body_bytes,
+            gathered_calls: Semaphore::new(RUNNING_CALLS_MAX),
             users,
             started: OnceLock::new(),
         }
@@ -358,6 +361,42 @@ mod tests {
             assert!(response.ends_with(end), "{path} {headers}: {response}");
             assert!(response.contains("application/problem+json"), "{response}");
         }
+    }
+
+    #[tokio::test]
+    async fn gathered_calls_have_their_own_problems_and_limits() {
+        let (server, api, _stop) = start(ApiLimits::new(1)).await;
+        let gathered = async |headers: &str, calls: &str| {
+            let mut stream = TcpStream::connect(server.address()).await.unwrap();
+            let head =
+                format!("POST /v1/calls HTTP/1.0\r\n{headers}content-length: {}", calls.len());
+            stream.write_all(format!("{head}\r\n\r\n{calls}").as_bytes()).await.unwrap();
+            response(stream).await
+        };
+        let calls =
+            r#"[{"path":"/v1/call/a","key":"k"},{"path":"/v1/call/a"},{"path":"/v1/close"}]"#;
+        let response = gathered("", calls).await;
+        for (start, end) in [
+            (r#"{"call":0,"status":503,"#, r#""applied":"unknown","attempt":"not-applied"}}"#),
+            (r#"{"call":1,"status":503,"#, r#""applied":"no"}}"#),
+            (r#"{"call":2,"status":400,"#, r#""applied":"no"}}"#),
+        ] {
+            assert!(
+                response.lines().any(|it| it.starts_with(start) && it.ends_with(end)),
+                "{response}"
+            );
+        }
+        let too_many = format!("[{}]", [r#"{"path":"/v1/query"}"#; 257].join(","));
+        for (headers, calls, status) in [
+            ("", r#"[{"path":"/v1/call/a","after":1}]"#, 400),
+            ("idempotency-key: k\r\n", calls, 400),
+            ("", &too_many, 413),
+        ] {
+            let response = gathered(headers, calls).await;
+            assert!(response.starts_with(&format!("HTTP/1.0 {status}")), "{response}");
+        }
+        let _all = api.gathered_calls.try_acquire_many(RUNNING_CALLS_MAX as u32).unwrap();
+        assert_eq!(gathered("", calls).await.matches("too-many-calls").count(), 3);
     }
 
     #[tokio::test]

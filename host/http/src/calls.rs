@@ -36,8 +36,15 @@ pub(crate) const SESSION_HEADER: &str = "quorate-session";
 const INDEX_HEADER: HeaderName = HeaderName::from_static("quorate-index");
 const MODULE_HEADER: HeaderName = HeaderName::from_static("quorate-module");
 
+/// The result of a command or query.
+pub(crate) struct Answer {
+    /// The log entry of the command, or the last one that the query has seen.
+    pub(crate) index: u64,
+    pub(crate) json: String,
+}
+
 /// Runs a command.
-pub(crate) async fn call(api: &Api, request: &ApiRequest<'_>) -> Result<Response, Problem> {
+pub(crate) async fn call(api: &Api, request: &ApiRequest<'_>) -> Result<Answer, Problem> {
     let ApiRequest { sender, name, headers, body, .. } = *request;
     sender.require(|caller| caller.may_command)?;
     if let Some(user) = sender.user() {
@@ -99,7 +106,7 @@ pub(crate) async fn call(api: &Api, request: &ApiRequest<'_>) -> Result<Response
         if problem.is_outcome_unknown() { problem.key(&key_text) } else { problem }
     })?;
     match cluster.decode(PayloadKind::Response, payload, Some(index)).await {
-        Ok(json) => Ok(answer(cluster, index, json)),
+        Ok(json) => Ok(Answer { index, json }),
         Err(error) => {
             let title = "the response cannot be shown as JSON";
             let status = StatusCode::INTERNAL_SERVER_ERROR;
@@ -109,7 +116,7 @@ pub(crate) async fn call(api: &Api, request: &ApiRequest<'_>) -> Result<Response
 }
 
 /// Runs a query. With `?stale` this node answers, from the data that it has.
-pub(crate) async fn query(api: &Api, request: &ApiRequest<'_>) -> Result<Response, Problem> {
+pub(crate) async fn query(api: &Api, request: &ApiRequest<'_>) -> Result<Answer, Problem> {
     let ApiRequest { sender, name, params, body, .. } = *request;
     sender.require(|caller| caller.may_query)?;
     let StartedApi { cluster, link, .. } = api.started()?;
@@ -144,7 +151,7 @@ pub(crate) async fn query(api: &Api, request: &ApiRequest<'_>) -> Result<Respons
         };
         Attempts::new(link, sender).run(api, &request, make_message).await.map_err(to_problem)?
     };
-    Ok(answer(cluster, index, answer_json(cluster, sender, index, outcome).await?))
+    Ok(Answer { index, json: answer_json(cluster, sender, index, outcome).await? })
 }
 
 /// Returns the JSON of the answer to a query over the data at `index`.
@@ -269,7 +276,7 @@ pub(crate) fn session_ended(detail: &str) -> Problem {
 }
 
 /// Returns the module's JSON as the response.
-fn answer(cluster: &Cluster, index: u64, mut json: String) -> Response {
+pub(crate) fn response(cluster: &Cluster, Answer { index, mut json }: Answer) -> Response {
     json.push('\n');
     let mut response = Response::new(Body::from(json));
     let headers = response.headers_mut();

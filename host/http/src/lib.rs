@@ -12,6 +12,7 @@ mod attempts;
 mod calls;
 mod cluster;
 pub mod cors;
+mod gathered;
 mod limits;
 mod link;
 mod live;

@@ -110,6 +110,10 @@ impl Problem {
         Self::new(StatusCode::FORBIDDEN, "forbidden", "the user may not do this", detail)
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
+
     pub(crate) fn slug(&self) -> &str {
         &self.kind[TYPE_PREFIX.len()..]
     }

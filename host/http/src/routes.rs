@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, Request, StatusCode, Uri, header};
+use axum::http::{HeaderMap, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
+use quorate_runtime::drive::Instant;
 use quorate_runtime::metrics::{HttpOutcome, HttpRoute, Slug, observe};
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::api::{Api, ApiClient, ApiOptions};
 use crate::limits::ApiLimits;
@@ -22,10 +23,10 @@ use crate::problem::{Applied, EarlierSender, Problem};
 use crate::sender::Sender;
 use crate::server::{Handler, Place, REQUEST_TIME_MAX};
 use crate::users::Use;
-use crate::{calls, cors, live, schema, streams};
+use crate::{calls, cors, gathered, live, schema, streams};
 
 /// Replaces the rest of a request's time when the node stops. The server waits a little longer.
-const STOP_TIME_MAX: Duration = Duration::from_millis(2500);
+pub(crate) const STOP_TIME_MAX: Duration = Duration::from_millis(2500);
 /// JSON takes more bytes than the payload, which has at most 1 MiB.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
 
@@ -41,9 +42,10 @@ pub(crate) struct ApiRequest<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Route {
+pub(crate) enum Route {
     Call,
     Query,
+    Calls,
     Live,
     Stream,
     Ack,
@@ -54,7 +56,7 @@ enum Route {
 
 impl Route {
     /// Also returns the name of a command or query in the path, still percent-encoded.
-    fn of(path: &str) -> Option<(Self, Option<&str>)> {
+    pub(crate) fn of(path: &str) -> Option<(Self, Option<&str>)> {
         if path == "/openapi.json" {
             return Some((Self::OpenApi, None));
         }
@@ -64,6 +66,7 @@ impl Route {
             (_, Some("")) => return None,
             ("call", _) => Self::Call,
             ("query", _) => Self::Query,
+            ("calls", None) => Self::Calls,
             ("live", _) => Self::Live,
             ("stream", _) => Self::Stream,
             ("ack", None) => Self::Ack,
@@ -76,7 +79,7 @@ impl Route {
 
     fn is_open_to_users(self) -> bool {
         match self {
-            Self::Call | Self::Query | Self::Live => true,
+            Self::Call | Self::Query | Self::Calls | Self::Live => true,
             Self::Stream | Self::Ack | Self::Close | Self::Schema | Self::OpenApi => false,
         }
     }
@@ -88,27 +91,30 @@ impl Route {
 }
 
 /// Returns the part of the path after `/v1/`, if it names a route that has metrics of its own.
-fn metrics_label(uri: &Uri) -> &'static str {
-    let name = uri.path().strip_prefix("/v1/").and_then(|path| path.split('/').next());
-    let routes = ["call", "query", "live", "stream", "ack", "close"];
+pub(crate) fn metrics_label(path: &str) -> &'static str {
+    let name = path.strip_prefix("/v1/").and_then(|path| path.split('/').next());
+    let routes = ["call", "query", "calls", "live", "stream", "ack", "close"];
     routes.into_iter().find(|route| Some(*route) == name).unwrap_or("other")
 }
 
 impl<Peer: Sync> Handler<Peer> for Arc<Api> {
     async fn handle(&self, request: Request<Incoming>, _: &Peer, place: &Place) -> Response {
         let (head, body) = request.into_parts();
-        let (route, began) = (metrics_label(&head.uri), self.driver.now());
+        let (route, began) = (metrics_label(head.uri.path()), self.driver.now());
         let mut response = check_sender(self, &head, body, place).await;
         if route == "call" && head.headers.contains_key(calls::KEY_HEADER) {
             consider_earlier_attempts(&mut response);
         }
-        let route = Slug(route);
-        let (metrics, status) = (self.metrics(), response.status().as_u16());
-        metrics.http_requests.get_or_create(&HttpOutcome { route, status }).inc();
-        let elapsed = self.driver.now().saturating_duration_since(began);
-        observe(&metrics.http_request_duration.get_or_create(&HttpRoute { route }), elapsed);
+        count_request(self, route, response.status(), began);
         response
     }
+}
+
+pub(crate) fn count_request(api: &Api, route: &'static str, status: StatusCode, began: Instant) {
+    let (metrics, route, status) = (api.metrics(), Slug(route), status.as_u16());
+    metrics.http_requests.get_or_create(&HttpOutcome { route, status }).inc();
+    let elapsed = api.driver.now().saturating_duration_since(began);
+    observe(&metrics.http_request_duration.get_or_create(&HttpRoute { route }), elapsed);
 }
 
 /// Corrects `applied` in every problem of a command whose client has sent an idempotency key. The request
@@ -200,7 +206,7 @@ async fn route(
     let quotas = &api.users.quotas;
     let _of_user = sender.user().map(|user| quotas.take(user, Use::Request)).transpose()?;
     let bytes_max = sender.user().map_or(BODY_BYTES_MAX, |_| quotas.limits.body_bytes);
-    let (body, _memory) = receive_body(api, body, bytes_max).await?;
+    let (body, memory) = receive_body(api, body, bytes_max).await?;
     // Only now, because a client that holds its body back is silent. Also, closing a connection with unread bytes can
     // destroy the response.
     if !place.begin_request() {
@@ -210,8 +216,8 @@ async fn route(
         return Err(api.refuse_at_limit("too-many-connections", title, &detail));
     }
     let (route, name) = Route::of(head.uri.path()).ok_or_else(|| {
-        let paths = "the paths are /v1/call, /v1/query, /v1/live, /v1/stream, /v1/ack, /v1/close, \
-                     /v1/schema and /openapi.json";
+        let paths = "the paths are /v1/call, /v1/query, /v1/calls, /v1/live, /v1/stream, /v1/ack, \
+                     /v1/close, /v1/schema and /openapi.json";
         Problem::new(StatusCode::NOT_FOUND, "not-found", "no such path", paths)
     })?;
     if !route.is_open_to_users() || head.headers.contains_key(calls::SESSION_HEADER) {
@@ -224,8 +230,7 @@ async fn route(
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", title, detail);
         return Ok(([(header::ALLOW, route.methods())], problem).into_response());
     }
-    let name = name.map(|name| percent_decode_str(name).decode_utf8()).transpose();
-    let name = name.map_err(|_| Problem::invalid("the name in the path is not UTF-8"))?;
+    let name = decoded_name(name)?;
     let (name, params, headers) = (name.as_deref(), head.uri.query(), &head.headers);
     let request = &ApiRequest { sender, name, params, headers, body: &body };
     if matches!(route, Route::Live | Route::Stream | Route::Close)
@@ -233,10 +238,12 @@ async fn route(
     {
         return Err(api.gave_up(&problem));
     }
+    let respond = |answer| Ok(calls::response(&api.started()?.cluster, answer));
     // Other handlers than these two are boxed, because the largest one decides the size of this future.
     match route {
-        Route::Call => calls::call(api, request).await,
-        Route::Query => calls::query(api, request).await,
+        Route::Call => calls::call(api, request).await.and_then(respond),
+        Route::Query => calls::query(api, request).await.and_then(respond),
+        Route::Calls => gathered::run(api, request, memory),
         Route::Live => Box::pin(live::open(Arc::clone(api), request)).await,
         Route::Stream => Box::pin(streams::open(Arc::clone(api), request)).await,
         Route::Ack => Ok(streams::acknowledge(api, request.body)?.into_response()),
@@ -246,24 +253,31 @@ async fn route(
     }
 }
 
+pub(crate) fn decoded_name(name: Option<&str>) -> Result<Option<Cow<'_, str>>, Problem> {
+    let name = name.map(|name| percent_decode_str(name).decode_utf8()).transpose();
+    name.map_err(|_| Problem::invalid("the name in the path is not UTF-8"))
+}
+
 /// Receives the body of a request, and reserves its memory. Fails if the bodies of all requests need too much.
 async fn receive_body(
     api: &Api,
     body: Incoming,
     bytes_max: usize,
-) -> Result<(Vec<u8>, Option<SemaphorePermit<'_>>), Problem> {
+) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), Problem> {
     let mut frames = Body::new(body).into_data_stream();
-    let (mut body, mut reserved) = (Vec::new(), None::<SemaphorePermit<'_>>);
+    let (mut body, mut reserved) = (Vec::new(), None::<OwnedSemaphorePermit>);
     while let Some(frame) = frames.next().await {
         let frame: Bytes = frame.map_err(Problem::invalid)?;
         if body.len() + frame.len() > bytes_max {
             return Err(calls::too_large(format!("at most {bytes_max} bytes are allowed")));
         }
-        let bytes = api.body_bytes.try_acquire_many(frame.len() as u32).map_err(|_| {
-            let detail = "other requests need the memory";
-            api.note_limit("too-many-bytes", detail);
-            calls::unavailable(detail)
-        })?;
+        let bytes = Arc::clone(&api.body_bytes)
+            .try_acquire_many_owned(frame.len() as u32)
+            .map_err(|_| {
+                let detail = "other requests need the memory";
+                api.note_limit("too-many-bytes", detail);
+                calls::unavailable(detail)
+            })?;
         match &mut reserved {
             Some(reserved) => reserved.merge(bytes),
             None => reserved = Some(bytes),

@@ -7,7 +7,7 @@ use rand_chacha::ChaCha12Rng;
 use rand_core::Rng;
 use serde_json::Value;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::connection::{Failure, Request, Response};
 use crate::memory::start::ANSWER_TIME;
@@ -214,9 +214,57 @@ impl Caller {
         let is_impatient = self.below(10) == 0 && !request.headers.is_empty();
         let time_max = if is_impatient { Duration::from_millis(10) } else { ANSWER_TIME * 2 };
         let node = self.any_node();
+        if self.below(3) == 0 {
+            return self.exchange_gathered(request, node, time_max).await;
+        }
         let mut response = self.send(request, node, time_max).await?;
         let index = response.header("quorate-index").map(|index| index.parse().unwrap());
         Ok((index, response.json().await?))
+    }
+
+    /// Sends a call together with another command, which gets only this attempt.
+    async fn exchange_gathered(
+        &mut self,
+        request: &Request,
+        node: u64,
+        time_max: Duration,
+    ) -> Result<(Option<u64>, Value), Failure> {
+        let action = Action::Add(self.below(1 << 48));
+        let number = self.context.history.invoke(action);
+        let (keys, headers): (Vec<_>, _) =
+            request.headers.iter().cloned().partition(|it| it.0 == KEY);
+        let call = |path: &str, key: Option<&String>, body: &[u8]| {
+            let (key, body) = (Value::from(key.cloned()), String::from_utf8_lossy(body));
+            format!(r#"{{"path":"{path}","key":{key},"body":{body}}}"#)
+        };
+        let own = call(request.path, keys.first().map(|it| &it.1), &request.body);
+        let other = call("/v1/call", None, &action.encode(number));
+        let body = format!("[{own},{other}]").into();
+        let mut results = [Err(Failure::Lost), Err(Failure::Lost)];
+        match self.send(&Request { path: "/v1/calls", headers, body }, node, time_max).await {
+            Ok(mut response) if response.status == 200 => {
+                while let Ok(Some(line)) = timeout(time_max, response.read_until("\n")).await {
+                    let mut line: Value = serde_json::from_str(&line).expect("a line is JSON");
+                    let index = line["index"].as_str().map(|index| index.parse().unwrap());
+                    let position = line["call"].as_u64().unwrap() as usize;
+                    results[position] = Ok((index, line["body"].take()));
+                }
+            }
+            Ok(_) | Err(Failure::Lost) => {}
+            Err(Failure::NotSent) => results = [Err(Failure::NotSent), Err(Failure::NotSent)],
+        }
+        let [own, other] = results;
+        let outcome = match other {
+            Ok((Some(index), response)) => {
+                self.context.trace.count("http: gathered command applied");
+                Outcome::Applied { response: response.as_u64().unwrap(), index }
+            }
+            Ok((None, problem)) if problem["applied"] == "no" => Outcome::NotApplied,
+            Err(Failure::NotSent) => Outcome::NotApplied,
+            _ => Outcome::Unknown,
+        };
+        self.context.history.outcome(number, outcome);
+        own
     }
 
     pub(super) async fn send(

@@ -1,0 +1,135 @@
+//! `/v1/calls`: many commands and queries in one request.
+//!
+//! Each call runs as if it had a request of its own, with its own idempotency key, rights and limits. Results are
+//! sent as they come, so a slow call delays no other.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::{Body, Bytes};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::api::Api;
+use crate::calls::{self, Answer, KEY_HEADER, SESSION_HEADER};
+use crate::problem::{EarlierSender, Problem};
+use crate::routes::{self, ApiRequest, Route, STOP_TIME_MAX};
+use crate::sender::Sender;
+use crate::server::REQUEST_TIME_MAX;
+use crate::users::Use;
+
+const CALLS_MAX: usize = 256;
+/// Gathered calls that a node runs at the same time. Connections limit all others.
+pub(crate) const RUNNING_CALLS_MAX: usize = 4096;
+
+/// A node refuses unknown fields, so that a later one can ask for a guarantee, such as an order.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GatheredCall {
+    path: String,
+    key: Option<String>,
+    /// Not parsed, so that a repeat in another request has the same bytes. `null` is a body too.
+    #[serde(default, deserialize_with = "present")]
+    body: Option<Box<RawValue>>,
+}
+
+fn present<'de, D: Deserializer<'de>>(body: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(body).map(Some)
+}
+
+/// The parts of a request that all its calls share.
+struct Gathering {
+    api: Arc<Api>,
+    sender: Sender,
+    session: Option<HeaderValue>,
+    _memory: Option<OwnedSemaphorePermit>,
+}
+
+/// Starts the calls in their order. `memory` is reserved for the body.
+pub(crate) fn run(
+    api: &Arc<Api>,
+    request: &ApiRequest<'_>,
+    memory: Option<OwnedSemaphorePermit>,
+) -> Result<Response, Problem> {
+    let body = quorate_protocol::text::without_byte_order_mark(request.body);
+    let calls: Vec<GatheredCall> = serde_json::from_slice(body)
+        .map_err(|error| Problem::invalid(format!("the body is not a list of calls: {error}")))?;
+    if calls.len() > CALLS_MAX {
+        return Err(calls::too_large(format!("at most {CALLS_MAX} calls are allowed")));
+    }
+    if request.headers.contains_key(KEY_HEADER) || request.params.is_some() {
+        return Err(Problem::invalid("each call needs its own `key`, and its own `?stale`"));
+    }
+    let (api, sender) = (Arc::clone(api), request.sender.clone());
+    let session = request.headers.get(SESSION_HEADER).cloned();
+    let gathering = Arc::new(Gathering { api: Arc::clone(&api), sender, session, _memory: memory });
+    let line = |(position, call)| Arc::clone(&gathering).line(position, call);
+    let lines = FuturesUnordered::from_iter(calls.into_iter().enumerate().map(line))
+        .take_until(async move { api.after(REQUEST_TIME_MAX, STOP_TIME_MAX).await })
+        .ready_chunks(CALLS_MAX)
+        .map(|lines| Ok::<_, Infallible>(Bytes::from(lines.concat())));
+    // The second header keeps nginx from waiting for the last line.
+    let headers =
+        [(header::CONTENT_TYPE.as_str(), "application/x-ndjson"), ("x-accel-buffering", "no")];
+    Ok((headers, Body::from_stream(lines)).into_response())
+}
+
+impl Gathering {
+    /// Runs a call, and returns its line of the response.
+    async fn line(self: Arc<Self>, position: usize, call: GatheredCall) -> String {
+        let began = self.api.driver.now();
+        let label = routes::metrics_label(call.path.split('?').next().unwrap_or_default());
+        let (status, index, json) = match self.answer(&call).await {
+            Ok(Answer { index, json }) => (StatusCode::OK, format!(r#""index":"{index}","#), json),
+            Err(problem) => {
+                let mut problem = self.sender.visible(problem);
+                if label == "call" && call.key.is_some() {
+                    problem = problem.after_earlier_attempts(EarlierSender::Client);
+                }
+                let json = serde_json::to_string(&problem).expect("a problem has JSON");
+                (problem.status(), String::new(), json)
+            }
+        };
+        routes::count_request(&self.api, label, status, began);
+        // Within strings, JSON has no line breaks.
+        let (status, json) = (status.as_u16(), json.replace(['\n', '\r'], " "));
+        format!("{{\"call\":{position},\"status\":{status},{index}\"body\":{json}}}\n")
+    }
+
+    async fn answer(&self, call: &GatheredCall) -> Result<Answer, Problem> {
+        let Self { api, sender, session, .. } = self;
+        let _of_user =
+            sender.user().map(|user| api.users.quotas.take(user, Use::Request)).transpose()?;
+        let _running = api.gathered_calls.try_acquire().map_err(|_| {
+            let detail = format!("this node runs {RUNNING_CALLS_MAX} gathered calls already");
+            api.refuse_at_limit("too-many-calls", "the node has too many calls", &detail)
+        })?;
+        let (path, params) = call.path.split_once('?').unzip();
+        let route = Route::of(path.unwrap_or(&call.path));
+        let Some((route @ (Route::Call | Route::Query), name)) = route else {
+            return Err(Problem::invalid("`path` must be that of a command or a query"));
+        };
+        let mut headers = HeaderMap::new();
+        if let Some(key) = &call.key {
+            let key = HeaderValue::try_from(key.trim()).map_err(Problem::invalid)?;
+            headers.insert(KEY_HEADER, key);
+        }
+        if let Some(session) = session {
+            headers.insert(SESSION_HEADER, session.clone());
+        }
+        let name = routes::decoded_name(name)?;
+        let body = call.body.as_deref().map_or("", RawValue::get).as_bytes();
+        let request =
+            &ApiRequest { sender, name: name.as_deref(), params, headers: &headers, body };
+        if route == Route::Call {
+            calls::call(api, request).await
+        } else {
+            calls::query(api, request).await
+        }
+    }
+}
