@@ -5,7 +5,7 @@ use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::Command;
 
-use quorate_tests::{Cluster, Settings, succeed};
+use quorate_tests::{Cluster, Settings, release, released_binary, succeed};
 
 use super::super::environment::Environment;
 use super::project::{Project, SOURCES, prebuilt};
@@ -40,6 +40,25 @@ async fn generated_clients_use_the_tls_of_a_node_and_close_their_sessions() {
     let metrics = cluster.metrics(node).await.unwrap();
     assert_eq!(metrics.get("quorate_sessions_closed_total{reason=\"closed-by-client\"}"), 5 + 8);
     assert_eq!(cluster.sessions().await.unwrap(), 0);
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn concurrent_calls_share_requests_unless_the_node_is_too_old() {
+    let project = Project::new();
+    project.generate("client", &prebuilt("counter"), &[]);
+    project.copy(&["gathering.ts", "gathering.py"]);
+    let commit = fs::read_to_string(release::directory("0.1.2").join("commit")).unwrap();
+    let old = released_binary(commit.trim()).unwrap().expect("the history has the release");
+    for (binary, requests) in [(None, 18..60), (Some(old), 0..1)] {
+        let module = "counter".to_owned();
+        let settings = Settings { nodes: 1, http: true, module, binary, ..Settings::default() };
+        let cluster = Cluster::start_with(settings).await.unwrap();
+        project.check_and_run("gathering", &urls(&cluster));
+        let metrics = cluster.metrics(cluster.ids()[0]).await.unwrap();
+        let gathered = metrics.get("quorate_http_requests_total{route=\"calls\",status=\"200\"}");
+        assert!(requests.contains(&gathered), "{gathered}");
+    }
 }
 
 /// Starts a server that gives the same response to all requests. Returns its URL.

@@ -9,10 +9,11 @@ import http.client
 import io
 import urllib.parse
 from collections import abc
-from typing import Any, Generic, Self
+from typing import Any, Generic, Self, cast
 
 from .environment import _TlsContext
 from .errors import _CONNECTION_ERRORS, QuorateError
+from .gathering import _attempt
 from .link import _Call, _Link
 from .live import _LiveQuery
 from .streams import SILENCE_MAX, _EventParser, _request_of, _Result
@@ -82,9 +83,10 @@ def _framing() -> abc.Iterator[None]:
         raise http.client.HTTPException(f"the response is not HTTP: {error}") from error
 
 
-async def _async_send(
-    call: _Call, read: abc.Callable[[_AsyncResponse], abc.Awaitable[_Result]]
+async def _async_repeat(
+    call: _Call, attempt: abc.Callable[[_Call], abc.Awaitable[tuple[int, bytes | _Result]]]
 ) -> _Result:
+    """`attempt` returns a status, and the result of a success or the body of an error."""
     while True:
         if _builtins.callable(call.link.token):
             with call.asking_for_token():
@@ -93,34 +95,38 @@ async def _async_send(
                     call.authorize(await token if isinstance(token, abc.Awaitable) else token)
         try:
             async with asyncio.timeout(call.time_limit):
-                response = await _AsyncResponse.to(call)
-                if response.status < 300:
-                    return await read(response)
-                body = await response.body()
+                status, result = await attempt(call)
         except _CONNECTION_ERRORS as error:
             pause = call.failed(error)
         else:
-            pause = call.refused(response.status, body)
+            if status < 300:
+                return cast("_Result", result)
+            pause = call.refused(status, cast("bytes", result))
         await asyncio.sleep(pause)
 
 
 async def _async_exchange(call: _Call) -> bytes:
-    return await _async_send(call, _AsyncResponse.body)
+    return await _async_repeat(call, _attempt)
+
+
+async def _async_open(call: _Call) -> _AsyncResponse:
+    async def attempt(call: _Call) -> tuple[int, bytes | _AsyncResponse]:
+        response = await _AsyncResponse.to(call)
+        return response.status, response if response.status < 300 else await response.body()
+
+    return await _async_repeat(call, attempt)
 
 
 async def _async_requests(
     link: _Link, command: object, *, owns_session: bool
 ) -> abc.AsyncGenerator[Any, None]:
-    async def connected(response: _AsyncResponse) -> _AsyncResponse:
-        link.disconnect = response.close
-        link.connected(response.headers["Quorate-Session"])
-        return response
-
     last = ""
     try:
         while not link.is_closed:
             call, before = link.stream(last), last
-            with contextlib.closing(await _async_send(call, connected)) as response:
+            with contextlib.closing(await _async_open(call)) as response:
+                link.disconnect = response.close
+                link.connected(response.headers["Quorate-Session"])
                 if command is not None and not link.is_closed:
                     await _async_exchange(link.command("", command, None))
                     command = None
@@ -147,12 +153,9 @@ async def _async_requests(
 
 
 async def _async_live_results(query: _LiveQuery) -> abc.AsyncGenerator[Any, None]:
-    async def connected(response: _AsyncResponse) -> _AsyncResponse:
-        return response
-
     while True:
         try:
-            with contextlib.closing(await _async_send(query.call(), connected)) as response:
+            with contextlib.closing(await _async_open(query.call())) as response:
                 async for result in _AsyncEvents(query.link, response, _EventParser(query.results)):
                     yield result
         except QuorateError as error:

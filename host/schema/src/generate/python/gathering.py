@@ -32,9 +32,9 @@ async def _attempt(call: _Call) -> tuple[int, bytes]:
     entry = _entry_of(call)
     if entry is None or time.monotonic() < call.link.alone_until.get(call.url, 0.0):
         return await _attempt_alone(call)
-    loop, headers = asyncio.get_running_loop(), call.headers
-    is_command = "Idempotency-Key" in headers
-    key = (loop, call.url, is_command, headers.get("Authorization"), headers.get("Quorate-Session"))
+    shared = call.headers.get("Authorization"), call.headers.get("Quorate-Session")
+    is_command = "Idempotency-Key" in call.headers
+    key = (asyncio.get_running_loop(), call.link, call.url, is_command, shared)
     if key not in _gatherings:
         _gatherings[key] = _Gathering(key)
     return await _gatherings[key].send(call, entry)
@@ -114,9 +114,11 @@ class _Gathering:
         task = asyncio.create_task(_exchange_gathered(request, replies))
         task.add_done_callback(self._ended)
         self._open.add(task)
+        pending = set(replies)
 
-        def leave(_: _Reply) -> None:
-            if replies[-1].done() and all(reply.done() for reply in replies):
+        def leave(reply: _Reply) -> None:
+            pending.discard(reply)
+            if not pending:
                 task.cancel()
 
         for reply in replies:
@@ -151,5 +153,5 @@ async def _exchange_gathered(request: _Call, replies: tuple[_Reply, ...]) -> Non
                 reply.set_exception(error)
 
 
-#: Only those with calls under way. Clients with the same token share one.
+#: Only those with calls under way.
 _gatherings: dict[object, _Gathering] = {}

@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import random as _random
+import re
 import socket
 import ssl
 import time
@@ -28,6 +29,7 @@ _Token = str | abc.Callable[[], str | abc.Awaitable[str]] | None
 _CLOSE_TIME_MAX = 3.0
 _STREAM = "/v1/stream?ack=client"
 _LIVE = "/v1/live"
+_NOT_IN_HEADERS = re.compile("[^\t -\xff]")
 
 
 class _Link:
@@ -45,6 +47,8 @@ class _Link:
         self.capabilities = ""
         #: Value of the header `Quorate-Session`. Empty before the first stream.
         self.session = ""
+        #: Until when each node gets no gathered calls, because it has refused some.
+        self.alone_until: dict[str, float] = {}
         self.is_closed = False
         #: Breaks the connection of the stream.
         self.disconnect: abc.Callable[[], object] | None = None
@@ -52,7 +56,7 @@ class _Link:
 
     def __getstate__(self) -> dict[str, object]:
         """Another process gets the session, but not its stream."""
-        return {**self.__dict__, "disconnect": None, "_at_exit": None}
+        return {**self.__dict__, "alone_until": {}, "disconnect": None, "_at_exit": None}
 
     def fork(self, capabilities: dict[str, str]) -> _Link:
         """Returns a link to the same nodes, for a new session."""
@@ -146,7 +150,7 @@ class _Call:
     def _add_headers(self, headers: dict[str, str]) -> None:
         self.headers |= {name: value.strip() for name, value in headers.items() if value}
         for name, value in self.headers.items():
-            if not all(char == "\t" or " " <= char <= "\xff" for char in value):
+            if _NOT_IN_HEADERS.search(value):
                 raise ValueError(f"the header {name} has a character that HTTP does not allow")
 
     @contextlib.contextmanager

@@ -23,6 +23,9 @@ function sleep(milliseconds: number, signal: AbortSignal | undefined): Promise<v
 }
 
 function randomDigits(): string {
+  // This is many times faster, but a page has it only with HTTPS.
+  const uuid = (crypto as { randomUUID?(): string }).randomUUID?.();
+  if (uuid !== undefined) return uuid.replace(/-/g, "");
   const bytes = crypto.getRandomValues(new Uint8Array(16));
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }

@@ -129,7 +129,8 @@ async function readResults(response: globalThis.Response, pending: Map<number, G
     rest = lines.pop() ?? "";
     for (const line of lines) {
       // `JSON.parse` would round the large numbers of the body.
-      const [head = "", position, status] = /^{"call":(\d+),"status":(\d+),.*?"body":/.exec(line) ?? [];
+      const [head = "", position, status] =
+        /^{"call":(\d+),"status":(\d+),.*?"body":/.exec(line) ?? [];
       const [call, text] = [pending.get(Number(position)), line.slice(head.length, -1)];
       pending.delete(Number(position));
       try {

@@ -12,6 +12,7 @@ import {
   sleep,
 } from "./environment.ts";
 import { AttemptFailure, connectionFailure, problem, QuorateError } from "./errors.ts";
+import { GATHERED_CHARS_MAX, Gathering } from "./gathering.ts";
 import { decode, encode, parse, SHAPES, shapeOf } from "./shapes.ts";
 import { type EventSocket, SILENCE_MAX, serverSentEvents } from "./streams.ts";
 
@@ -21,6 +22,8 @@ const TIMEOUT = 30_000;
 const CLOSE_TIME_MAX = 3_000;
 /** Time for which the cluster keeps a session without a stream, in milliseconds. */
 const SESSION_TIMEOUT = 90_000;
+/** Time for which a node that takes no gathered calls gets none, in milliseconds. */
+const ALONE_TIME = 60_000;
 
 /** The nodes of a cluster, and a session with it. */
 class ClusterLink {
@@ -31,10 +34,13 @@ class ClusterLink {
   private capabilities = "";
   /** Value of the header `Quorate-Session`. Empty before the first stream. */
   private session = "";
-  private opening: Promise<unknown> = Promise.resolve();
+  /** Is set while the session opens. */
+  private opening: Promise<unknown> | undefined;
   private closing: Promise<void> | undefined;
   /** Each of these stops one loop of `requests`. */
   private readonly loops = new Set<AbortController>();
+  private readonly gatherings = new Map<string, Gathering>();
+  private readonly aloneUntil = new Map<string, number>();
 
   constructor(urls: string[], options: QuorateClientOptions) {
     this.urls = urls;
@@ -58,19 +64,51 @@ class ClusterLink {
     const prefix = (options.timeout ?? TIMEOUT) <= 60_000 ? "quorate-" : "";
     const key = options.key || prefix + randomDigits();
     const text = await this.retry(options, applied, async (url, { signal }) => {
-      await Promise.race([this.opening, aborted(signal)]);
-      const headers = { "idempotency-key": key, "quorate-session": this.session };
-      return (await this.post(`${url}/v1/call${path}`, headers, body, signal)).text();
+      if (this.opening) await Promise.race([this.opening, aborted(signal)]);
+      return this.exchange(url, `/v1/call${path}`, key, body, signal);
     });
     return decode(parse(text), SHAPES[`response${path}`] ?? shapeOf("response"));
   }
 
   async ask(path: string, content: unknown, options: Options): Promise<unknown> {
     const body = content === undefined ? "" : encode(content, shapeOf(`query${path}`), "no");
-    const text = await this.retry(options, "no", async (url, { signal }) =>
-      (await this.post(`${url}/v1/query${path}`, {}, body, signal)).text(),
+    const text = await this.retry(options, "no", (url, { signal }) =>
+      this.exchange(url, `/v1/query${path}`, "", body, signal),
     );
     return decode(parse(text), SHAPES[`answer${path}`] ?? shapeOf("answer"));
+  }
+
+  /** Sends a call once, if possible together with others. Only a command has a `key`. */
+  private async exchange(
+    url: string,
+    path: string,
+    key: string,
+    body: string,
+    signal: AbortSignal,
+  ) {
+    // Each call asks for its token, because the answer may depend on who calls.
+    const { token: source } = this.options;
+    const token =
+      typeof source === "function" ? await askForToken(() => source(false), signal) : source;
+    const shared = { "quorate-session": key === "" ? "" : this.session };
+    const alone = async () => {
+      const fields = { ...shared, "idempotency-key": key };
+      return (await this.post(url + path, fields, body, signal, { token })).text();
+    };
+    const fits = body.length < GATHERED_CHARS_MAX / 2 && /^[!-~]*$/.test(key);
+    if (!fits || signal.aborted || Date.now() < (this.aloneUntil.get(url) ?? 0)) return alone();
+    const name = `${key === ""} ${url} ${shared["quorate-session"]} ${token}`;
+    let gathering = this.gatherings.get(name);
+    if (gathering === undefined) {
+      gathering = new Gathering({
+        post: (calls, signal) => this.request(`${url}/v1/calls`, shared, token, calls, signal),
+        onUnsupported: () => this.aloneUntil.set(url, Date.now() + ALONE_TIME),
+        onIdle: () => this.gatherings.delete(name),
+      });
+      this.gatherings.set(name, gathering);
+    }
+    const fields = `${key && `,"key":${JSON.stringify(key)}`}${body && `,"body":${body}`}`;
+    return gathering.send(`{"path":${JSON.stringify(path)}${fields}}`, signal, alone);
   }
 
   /** `ownsSession` is true if the session ends with the loop. */
@@ -112,7 +150,7 @@ class ClusterLink {
 
   close(): Promise<void> {
     for (const loop of this.loops) loop.abort();
-    this.closing ??= this.opening.then(() => this.end(this.session));
+    this.closing ??= Promise.resolve(this.opening).then(() => this.end(this.session));
     openSessions.delete(this);
     return this.closing;
   }
@@ -148,7 +186,13 @@ class ClusterLink {
     let last = "";
     while (!signal.aborted) {
       const connecting = this.connect(last, options);
-      if (this.session === "") this.opening = connecting.catch(() => {});
+      if (this.session === "") {
+        const opened = () => {
+          if (this.opening === opening) this.opening = undefined;
+        };
+        const opening: Promise<void> = connecting.then(opened, opened);
+        this.opening = opening;
+      }
       const socket = await connecting;
       const disconnect = () => socket.abort.abort();
       const before = last;
@@ -287,17 +331,36 @@ class ClusterLink {
     throw new QuorateError("aborted", "the call was cancelled", applied);
   }
 
-  /** Sends one request, without the empty ones of `fields`. Fails unless the status is a success. */
+  /** Sends one request, and again after a refused token. Fails unless the status is a success. */
   private async post(
     url: string,
     fields: Record<string, string>,
     body: string,
     signal: AbortSignal,
-    { keepalive = false, wasRefused = false } = {},
+    { keepalive = false, wasRefused = false, token = undefined as string | undefined } = {},
   ): Promise<globalThis.Response> {
-    const { token: source, ca, serverName } = this.options;
+    const { token: source } = this.options;
     const isRenewable = typeof source === "function";
-    const token = isRenewable ? await askForToken(() => source(wasRefused), signal) : source;
+    token ??= isRenewable ? await askForToken(() => source(wasRefused), signal) : source;
+    const response = await this.request(url, fields, token, body, signal, keepalive);
+    if (response.ok) return response;
+    const text = await response.text();
+    if (response.status === 401 && isRenewable && !wasRefused) {
+      return this.post(url, fields, body, signal, { keepalive, wasRefused: true });
+    }
+    throw problem(response.status, text);
+  }
+
+  /** Sends one request, without the empty ones of `fields`. */
+  private async request(
+    url: string,
+    fields: Record<string, string>,
+    token: string | undefined,
+    body: string,
+    signal: AbortSignal,
+    keepalive = false,
+  ): Promise<globalThis.Response> {
+    const { ca, serverName } = this.options;
     const headers: Record<string, string> = { "content-type": "application/json" };
     const authorization = token === undefined ? "" : `Bearer ${token}`;
     for (const [name, value] of Object.entries({ ...fields, authorization })) {
@@ -308,16 +371,9 @@ class ClusterLink {
       if (value !== "") headers[name] = value.trim();
     }
     const request = { method: "POST", headers, signal };
-    const response =
-      (ca ?? serverName) !== undefined && /^https:/i.test(url)
-        ? await fetchWithTls(url, { ...request, ca, servername: serverName }, body)
-        : await fetch(url, { ...request, body, keepalive });
-    if (response.ok) return response;
-    const text = await response.text();
-    if (response.status === 401 && isRenewable && !wasRefused) {
-      return this.post(url, fields, body, signal, { keepalive, wasRefused: true });
-    }
-    throw problem(response.status, text);
+    return (ca ?? serverName) !== undefined && /^https:/i.test(url)
+      ? fetchWithTls(url, { ...request, ca, servername: serverName }, body)
+      : fetch(url, { ...request, body, keepalive });
   }
 }
 
