@@ -90,13 +90,14 @@ impl Contents {
         self.promise(timeline).first.is_some() || !self.catalog(timeline).snapshots.is_empty()
     }
 
-    /// Returns the time in which the timeline was copied. Without a record, its entries tell.
+    /// Returns the time in which the timeline was copied. Until that is recorded, its objects tell.
     pub(crate) fn period(&self, timeline: TimelineId) -> (u64, u64) {
         let (promise, catalog) = (self.promise(timeline), self.catalog(timeline));
         if promise.since_us > 0 {
             return (promise.since_us, promise.until_us);
         }
-        let times = catalog.snapshots.iter().map(|snapshot| snapshot.time_us);
+        // A restored cluster begins with a time from the past. In format 2, the id is the time of the upload.
+        let times = catalog.snapshots.iter().map(|it| it.time_us.max(it.upload.id));
         let last = times.clone().chain(catalog.segments.keys().map(|it| it.time_us)).max();
         (times.min().unwrap_or(0), last.unwrap_or(0))
     }
