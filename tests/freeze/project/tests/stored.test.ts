@@ -39,7 +39,11 @@ async function transcript(first: ModuleOptions, second?: ModuleOptions): Promise
   await record(`users send ${await ann.call.sendParcel({ code: 9 })} ${await ann.call.sendParcel()}`);
   await send("call", '{"post":{}}', '{"deliver":1}', ...Array(5).fill('{"deliver":3}'));
   await send("call", '{"end":{"job":1,"error":"no road"}}', '{"end":{"job":2,"error":"no fuel"}}');
-  if (second) await sim.upgrade(depot, second);
+  if (second) {
+    await sim.upgrade(depot, second);
+    // A deployment starts the leases of jobs again, by a timer that takes a few steps.
+    for (let step = 0; step < 5; step++) await sim.advance(0);
+  }
   await catchUp(150);
   await send("call", '{"end":{"job":3}}', '"tidy"');
   const { next } = await ann.query.parcels({ owner: "ann" });
