@@ -46,7 +46,7 @@ import {
   TooManyAccounts,
 } from "./errors.ts";
 
-/** A gift for the first account of each user, so that there is money to send. Remove it before the money is real. */
+/** A gift for the first account of each user. Remove it, and its test, before the money is real. */
 export const WELCOME_CENTS = 10_000n;
 const STATEMENT_ENTRIES_MAX = 200;
 
