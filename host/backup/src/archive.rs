@@ -96,15 +96,19 @@ impl Archive<'_> {
     pub(crate) async fn locate(&self, moment: &Moment) -> Result<(u64, u64)> {
         let span = self.span_at(moment).ok_or_else(|| self.lacks(&show(*moment.start())))?;
         let segments = self.catalog.segments_after(span.first).map(|(name, _)| name);
-        let earlier = segments.filter(|it| it.last <= span.last && it.time_us <= *moment.end());
+        let earlier =
+            segments.take_while(|it| it.last <= span.last && it.time_us < *moment.start());
         let mut found =
             earlier.map(|it| (it.last, it.time_us)).fold((span.first, span.from_us), Ord::max);
         let mut log = LogReader::after(self, found.0);
         while let Some((_, segment)) = log.next().await? {
             for entry in segment.entries.iter().map(|it| &it.entry) {
                 match time_of(entry) {
-                    time_us if time_us > *moment.end() => return Ok(found),
-                    time_us => found = (entry.position.index, found.1.max(time_us)),
+                    // The first entry of a leader has no time, and must not take that of the entry before.
+                    0 => {}
+                    // As in `core`, the time advances even if that of the entry is behind.
+                    time_us if time_us.max(found.1 + 1) > *moment.end() => return Ok(found),
+                    time_us => found = (entry.position.index, time_us.max(found.1 + 1)),
                 }
             }
         }

@@ -20,7 +20,7 @@ pub(crate) struct Tip {
     pub(crate) last: u64,
     /// Term of the last entry.
     pub(crate) term: u64,
-    /// Replicated time after the last entry. Some entries have no time, and leave it as it was.
+    /// Replicated time after the last entry. Some entries have no time, or an earlier one.
     pub(crate) time_us: u64,
     /// Hash of the entries from `first` to `last`.
     pub(crate) digest: [u8; 32],
@@ -65,8 +65,8 @@ impl Tip {
             self.digest = blake3::hash(&bytes).into();
             (self.last, self.term) = (entry.position.index, entry.position.term);
         }
-        let mut times = entries.iter().rev().map(|it| time_of(&it.entry));
-        Self { time_us: times.find(|time| *time > 0).unwrap_or(self.time_us), ..self }
+        let times = entries.iter().map(|it| time_of(&it.entry));
+        Self { time_us: times.fold(self.time_us, u64::max), ..self }
     }
 
     /// Asks for the entries of the tip again, together with those after it.
