@@ -137,7 +137,7 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
     let words = unknown["detail"].as_str().unwrap().split([' ', ',']);
     for path in words.filter(|word| word.starts_with('/')) {
         let (method, is_open) = match path {
-            "/v1/call" | "/v1/query" | "/v1/live" => ("POST", true),
+            "/v1/call" | "/v1/query" | "/v1/calls" | "/v1/live" => ("POST", true),
             "/v1/stream" | "/v1/ack" | "/v1/close" => ("POST", false),
             "/v1/schema" | "/openapi.json" => ("GET", false),
             _ => panic!("may users use {path}?"),
@@ -151,6 +151,15 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
             "{line}"
         );
     }
+
+    // Gathered calls are one running request, but each command counts.
+    let calls =
+        [[r#"{"path":"/v1/query/c"}"#; 40].as_slice(), &[r#"{"path":"/v1/call/w"}"#; 9]].concat();
+    let (headers, calls) = (user("eve"), format!("[{}]", calls.join(",")));
+    let (_, lines) = cluster.post(NODE, "/v1/calls", &headers, &calls).await.unwrap();
+    let refused = lines.lines().filter(|line| line.contains(r#""status":429"#)).count();
+    assert!(refused > 0 && refused < 9, "{lines}");
+    assert_eq!(lines.matches(r#""status":200"#).count(), 49 - refused, "{lines}");
 
     let page = "Origin: https://shop.example\r\n";
     let preflight = request(&cluster, "OPTIONS /v1/live", page).await;

@@ -10,7 +10,6 @@ use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tokio::sync::OwnedSemaphorePermit;
@@ -21,11 +20,16 @@ use crate::problem::{EarlierSender, Problem};
 use crate::routes::{self, ApiRequest, Route, STOP_TIME_MAX};
 use crate::sender::Sender;
 use crate::server::REQUEST_TIME_MAX;
-use crate::users::Use;
+use crate::users::Place;
 
 const CALLS_MAX: usize = 256;
 /// Gathered calls that a node runs at the same time. Connections limit all others.
 pub(crate) const RUNNING_CALLS_MAX: usize = 4096;
+/// Further calls in the request of a user wait. So all users together take at most half of the running ones.
+const USER_CALLS_AT_ONCE: usize = 4;
+
+/// The memory for the body of a request, and its place among those of its user.
+pub(crate) type Reserved = (Option<OwnedSemaphorePermit>, Option<Place>);
 
 /// A node refuses unknown fields, so that a later one can ask for a guarantee, such as an order.
 #[derive(Deserialize)]
@@ -47,14 +51,14 @@ struct Gathering {
     api: Arc<Api>,
     sender: Sender,
     session: Option<HeaderValue>,
-    _memory: Option<OwnedSemaphorePermit>,
+    _reserved: Reserved,
 }
 
-/// Starts the calls in their order. `memory` is reserved for the body.
+/// Starts the calls in their order.
 pub(crate) fn run(
     api: &Arc<Api>,
     request: &ApiRequest<'_>,
-    memory: Option<OwnedSemaphorePermit>,
+    reserved: Reserved,
 ) -> Result<Response, Problem> {
     let body = quorate_protocol::text::without_byte_order_mark(request.body);
     let calls: Vec<GatheredCall> = serde_json::from_slice(body)
@@ -67,9 +71,12 @@ pub(crate) fn run(
     }
     let (api, sender) = (Arc::clone(api), request.sender.clone());
     let session = request.headers.get(SESSION_HEADER).cloned();
-    let gathering = Arc::new(Gathering { api: Arc::clone(&api), sender, session, _memory: memory });
-    let line = |(position, call)| Arc::clone(&gathering).line(position, call);
-    let lines = FuturesUnordered::from_iter(calls.into_iter().enumerate().map(line))
+    let at_once = if sender.user().is_some() { USER_CALLS_AT_ONCE } else { CALLS_MAX };
+    let gathering =
+        Arc::new(Gathering { api: Arc::clone(&api), sender, session, _reserved: reserved });
+    let lines = futures::stream::iter(calls.into_iter().enumerate())
+        .map(move |(position, call)| Arc::clone(&gathering).line(position, call))
+        .buffer_unordered(at_once)
         .take_until(async move { api.after(REQUEST_TIME_MAX, STOP_TIME_MAX).await })
         .ready_chunks(CALLS_MAX)
         .map(|lines| Ok::<_, Infallible>(Bytes::from(lines.concat())));
@@ -103,8 +110,6 @@ impl Gathering {
 
     async fn answer(&self, call: &GatheredCall) -> Result<Answer, Problem> {
         let Self { api, sender, session, .. } = self;
-        let _of_user =
-            sender.user().map(|user| api.users.quotas.take(user, Use::Request)).transpose()?;
         let _running = api.gathered_calls.try_acquire().map_err(|_| {
             let detail = format!("this node runs {RUNNING_CALLS_MAX} gathered calls already");
             api.refuse_at_limit("too-many-calls", "the node has too many calls", &detail)

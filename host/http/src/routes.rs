@@ -204,7 +204,7 @@ async fn route(
     place: &Place,
 ) -> Result<Response, Problem> {
     let quotas = &api.users.quotas;
-    let _of_user = sender.user().map(|user| quotas.take(user, Use::Request)).transpose()?;
+    let of_user = sender.user().map(|user| quotas.take(user, Use::Request)).transpose()?;
     let bytes_max = sender.user().map_or(BODY_BYTES_MAX, |_| quotas.limits.body_bytes);
     let (body, memory) = receive_body(api, body, bytes_max).await?;
     // Only now, because a client that holds its body back is silent. Also, closing a connection with unread bytes can
@@ -243,7 +243,7 @@ async fn route(
     match route {
         Route::Call => calls::call(api, request).await.and_then(respond),
         Route::Query => calls::query(api, request).await.and_then(respond),
-        Route::Calls => gathered::run(api, request, memory),
+        Route::Calls => gathered::run(api, request, (memory, of_user)),
         Route::Live => Box::pin(live::open(Arc::clone(api), request)).await,
         Route::Stream => Box::pin(streams::open(Arc::clone(api), request)).await,
         Route::Ack => Ok(streams::acknowledge(api, request.body)?.into_response()),
