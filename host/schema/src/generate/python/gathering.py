@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import builtins as _builtins
 import contextlib
 import copy
 import json
-import re
+import re as _re
 import time
 
 from .async_io import _AsyncResponse
@@ -21,7 +22,7 @@ _GATHERED_BYTES_MAX = 60_000
 #: Time for which a node that takes no gathered calls gets none, in seconds.
 _ALONE_TIME = 60.0
 #: `json.loads` would cost a second parse of each result.
-_RESULT_HEAD = re.compile(rb'{"call":(\d+),"status":(\d+),.*?"body":')
+_RESULT_HEAD = _re.compile(rb'{"call":(\d+),"status":(\d+),.*?"body":')
 
 #: The status and the body of a result, or `None` if the call must go alone.
 _Reply = asyncio.Future[tuple[int, bytes] | None]
@@ -96,7 +97,7 @@ class _Gathering:
                 count += count == 0 or size <= _GATHERED_BYTES_MAX
             if count == len(self._waiting) and len(self._open) >= _OPEN_REQUESTS_MAX:
                 return
-            calls, entries, replies = zip(*self._waiting[:count], strict=True)
+            calls, entries, replies = _builtins.zip(*self._waiting[:count], strict=True)
             del self._waiting[:count]
             if count == 1:
                 self._open.add(replies[0])
@@ -146,7 +147,7 @@ async def _exchange_gathered(request: _Call, replies: tuple[_Reply, ...]) -> Non
                 for line in lines:
                     if head := _RESULT_HEAD.match(line):
                         finish(replies[int(head[1])], (int(head[2]), line[head.end() : -1]))
-        raise ConnectionError("the response lacks the result")
+        raise _builtins.ConnectionError("the response lacks the result")
     except (*_CONNECTION_ERRORS, ValueError) as error:
         for reply in replies:
             if not reply.done():

@@ -7,7 +7,7 @@ import contextlib
 import json
 import os
 import random as _random
-import re
+import re as _re
 import socket
 import ssl
 import time
@@ -29,7 +29,7 @@ _Token = str | abc.Callable[[], str | abc.Awaitable[str]] | None
 _CLOSE_TIME_MAX = 3.0
 _STREAM = "/v1/stream?ack=client"
 _LIVE = "/v1/live"
-_NOT_IN_HEADERS = re.compile("[^\t -\xff]")
+_NOT_IN_HEADERS = _re.compile("[^\t -\xff]")
 
 
 class _Link:
