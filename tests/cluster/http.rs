@@ -366,6 +366,7 @@ async fn add_until(
 }
 
 #[tokio::test]
+#[ignore = "soak"]
 async fn rolling_restart_answers_every_accepted_command() {
     let mut cluster = start("counter", false).await;
     let addresses: Vec<_> = cluster.ids().into_iter().map(|id| cluster.http_address(id)).collect();

@@ -37,6 +37,7 @@ fn runtime_passes_its_tests() {
 }
 
 #[test]
+#[ignore = "soak"]
 fn build_passes_its_tests() {
     let copy = Project::copy_of_guest_js();
     succeeded(copy.command("node").args(["--test", "runtime/build.test.mjs"]));

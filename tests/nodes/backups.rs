@@ -269,6 +269,7 @@ async fn pass_hours(cluster: &Cluster, backup: &Backup, hours: i64) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn copier_without_options_keeps_the_retention_and_the_key_of_the_archive() {
     let (cluster, mut backup) = start().await;
     let (recipient, keys) = key_pair();

@@ -68,6 +68,7 @@ async fn node_with_a_wrong_value_stops(is_leader: bool) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn follower_with_a_wrong_value_stops() {
     node_with_a_wrong_value_stops(false).await;
 }
@@ -109,6 +110,7 @@ async fn two_different_nodes_serve_nothing_until_the_third_one_decides() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn checks_cover_all_keys_repeatedly_despite_a_leader_change() {
     let cluster = start(2000).await;
     let (mut client, credentials) = cluster.create_session().await;

@@ -359,6 +359,7 @@ fn engine_levels(cluster: &Cluster) -> Vec<u32> {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn level_is_raised_once_all_nodes_know_it() {
     let (mut cluster, faults) = start(1 << 30).await;
     let next = quorate_engine::LEVEL + 1;

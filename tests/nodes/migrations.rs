@@ -444,6 +444,7 @@ async fn dry_run_executes_all_steps_and_ends_with_its_caller() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "soak"]
 async fn upload_during_a_migration_does_not_replace_its_module() {
     let (cluster, _client) = start(1 << 30).await;
     let host = &cluster.hosts[&cluster.leader().await];

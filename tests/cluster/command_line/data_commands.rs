@@ -9,6 +9,7 @@ use crate::clients::client;
 use crate::command_line::{assert_fails, command, examples, json, run, shell, stdout};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
 async fn cluster_and_its_snapshot_show_the_same_data() {
     let cluster = Cluster::start(1).await.unwrap();
     let client = client(cluster.endpoints()).connect().await.unwrap();

@@ -50,6 +50,7 @@ fn failed_build_names_its_cause() {
 }
 
 #[test]
+#[ignore = "soak"]
 fn too_large_module_names_its_largest_inputs() {
     let project = Project::counter();
     project.write("src/words.js", &format!("globalThis.words = '{}';", "word ".repeat(2 << 20)));
