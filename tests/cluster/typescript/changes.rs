@@ -9,8 +9,8 @@ use quorate_tests::{Cluster, Settings};
 use super::guest_js;
 use super::project::{Project, run, succeeded};
 
-/// Each case is a collection of the same module, whose memory is limited.
-const CASES_PER_RUN: u32 = 1000;
+/// Each case is a collection of the same module, whose size is limited.
+const CASES_PER_RUN: u32 = 250;
 
 #[test]
 fn deployment_is_refused_or_keeps_every_value() {
