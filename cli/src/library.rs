@@ -7,8 +7,8 @@ use std::sync::Once;
 use cargo_metadata::semver::Version;
 use serde::Deserialize;
 
-/// A release that corrects wrong results, with their symptoms in each library. An empty text means
-/// that the library had none.
+/// A release that corrects wrong results, with their symptoms in each library. The text is
+/// empty for a library without wrong results.
 struct Correction {
     release: Version,
     rust: &'static str,

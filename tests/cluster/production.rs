@@ -121,8 +121,8 @@ fn debian_package_keeps_configuration_and_data() {
     site.run(site.servers.bash(1, &script));
 }
 
-/// Returns the shell commands of a section, which also write its blocks with `file=NAME`. `exports` gets those
-/// that also apply to later sections.
+/// Returns the shell commands of a section, which also write its blocks with `file=NAME`. `exports` gets the
+/// commands that also apply to later sections.
 fn commands(page: &str, title: &str, exports: &mut String) -> String {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
     let page = fs::read_to_string(page).unwrap();

@@ -15,7 +15,7 @@ use crate::store::Store;
 use crate::time::{Moment, show};
 use crate::tip::time_of;
 
-/// One timeline of an archive, as it was when it was listed.
+/// A timeline of an archive, at the moment of the listing.
 #[derive(Debug)]
 pub struct Archive<'a> {
     pub timeline: TimelineId,

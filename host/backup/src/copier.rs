@@ -105,9 +105,9 @@ pub struct NewestEntry {
     /// Time of the first state from which all up to this entry can be restored.
     pub from_us: u64,
     pub time_us: u64,
-    /// When this process first saw an entry with this time in the archive.
+    /// The moment at which this process first saw an entry with this time in the archive.
     seen_at: Instant,
-    /// When the leader last had no entry that the archive lacks. An idle cluster may write none for days.
+    /// The last moment at which the archive had all entries of the leader. An idle cluster may write none for days.
     complete_at: Option<Instant>,
 }
 

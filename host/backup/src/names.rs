@@ -34,7 +34,7 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// One history of a cluster, with a directory of its own. A restored cluster repeats indexes with other entries,
+/// A history of a cluster, with a directory of its own. A restored cluster repeats indexes with other entries,
 /// and so does a cluster whose disks were put back, although it keeps its id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Numbers are big-endian. The content of a frame is a segment as a node sent it, or a chunk of a snapshot. Only
-//! that is encrypted, so objects can be checked and merged without a key. The magic and the checksum are those of
-//! a segment, so that release 0.1.2 asks for a newer one.
+//! the content is encrypted, so objects can be checked and merged without a key. The magic and the checksum are as in
+//! format 1. So release 0.1.2 asks for a newer release when it reads a segment.
 
 use std::fmt;
 use std::io::{self, Read as _, Write as _};

@@ -120,8 +120,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// After a rollback, a timeline begins with a state from the past, so a time may be in several. It selects the
-    /// one with an entry of exactly this time. Otherwise it selects the oldest, in which the cluster was then.
+    /// Finds the timeline and the entry of a time. After a rollback, several timelines can contain the time.
+    /// A timeline with an entry of exactly this time wins. Otherwise the oldest wins, because the cluster was in it then.
     async fn find_time(&self, moment: &Moment) -> Result<(Archive<'_>, u64)> {
         let (current, mut oldest) = (self.current()?, None);
         for archive in self.timelines().into_iter().map(|timeline| self.archive(timeline)) {

@@ -1,8 +1,8 @@
 //! The record of an archive: what it promises. Without it, nobody could tell a deleted object from one that
 //! never existed.
 //!
-//! Several copiers may write the record, without a lock. Each merges it with what it knows itself, so an update
-//! that gets lost is written again.
+//! Several copiers may write the record, without a lock. Each copier merges the record with its own view,
+//! so a lost update is written again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ pub(crate) struct Promise {
     /// The states from this entry to the tip can be restored. `None` until there is a snapshot.
     pub(crate) first: Option<u64>,
     pub(crate) tip: Option<Tip>,
-    /// When the leader last had no entry that the archive lacked, by the copier's clock.
+    /// The last time at which the archive had all entries of the leader, by the copier's clock.
     pub(crate) complete_us: u64,
     /// The time in which a copier followed this timeline, by the record's clock. 0 before the first snapshot.
     pub(crate) since_us: u64,

@@ -19,7 +19,7 @@ pub enum ConnectionId {
     Socket(u64),
     /// A connection [from this node to itself](crate::local_connections).
     Memory(u64),
-    /// One of the [channels](crate::channels) of a connection to the client port.
+    /// A [channel](crate::channels) of a connection to the client port.
     Channel { socket: u64, channel: u16 },
 }
 

@@ -31,18 +31,20 @@ const USER_CALLS_AT_ONCE: usize = 4;
 /// The memory for the body of a request, and its place among those of its user.
 pub(crate) type Reserved = (Option<OwnedSemaphorePermit>, Option<Place>);
 
-/// A node refuses unknown fields, so that a later one can ask for a guarantee, such as an order.
+/// A call in the body of a request. Unknown fields are refused, because a later client may use a new field to ask
+/// for a guarantee, such as an order.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct GatheredCall {
     path: String,
     key: Option<String>,
-    /// Not parsed, so that a repeat in another request has the same bytes. `null` is a body too.
-    #[serde(default, deserialize_with = "present")]
+    /// Not parsed, so that a repeat in another request has the same bytes.
+    #[serde(default, deserialize_with = "keep_null")]
     body: Option<Box<RawValue>>,
 }
 
-fn present<'de, D: Deserializer<'de>>(body: D) -> Result<Option<Box<RawValue>>, D::Error> {
+/// Reads `null` as a body. serde would read it as `None`.
+fn keep_null<'de, D: Deserializer<'de>>(body: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Deserialize::deserialize(body).map(Some)
 }
 

@@ -82,8 +82,8 @@ impl Reserve {
         self.level() == Level::Full
     }
 
-    /// Returns true if the flush of an entry with many commands might not fit on the disk. Nobody knows before
-    /// how many keys a command changes, so commands must then run one at a time.
+    /// Returns true if the flush of an entry with many commands might not fit on the disk. Commands must
+    /// then run one at a time, because the number of keys that a command changes is unknown in advance.
     pub fn is_tight(&self) -> bool {
         self.inner.is_tight.load(Ordering::Relaxed)
     }

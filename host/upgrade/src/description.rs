@@ -1,4 +1,4 @@
-//! What a module says about the data that it stores (docs/internals/module-abi.md, "Stored types").
+//! A module's description of the data that it stores (docs/internals/module-abi.md, "Stored types").
 
 use serde::Deserialize;
 

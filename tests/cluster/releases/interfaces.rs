@@ -1,7 +1,7 @@
 //! Configuration keys, metrics, and the JSON of the CLI, the admin API and the HTTP API.
 //!
 //! `tests/releases/` has a directory for each release, with what its program printed and answered.
-//! Those of 0.1.0 and 0.1.1 are in `interfaces/`, under their commits.
+//! The directories of 0.1.0 and 0.1.1 are in `interfaces/`, under their commits.
 //! `cli/src/compat/releases_test.rs` checks the command line and the names of errors.
 
 mod configuration;

@@ -21,7 +21,7 @@ use crate::users::provider::{Key, Provider};
 
 const USERS: [&str; 2] = ["ann", "bob"];
 
-/// What the users have done and seen. Their commands add 1 to one number.
+/// The commands and live answers of the users. Each command adds 1 to one number.
 struct Load {
     addresses: Vec<std::net::SocketAddr>,
     /// The response to each command.

@@ -1,4 +1,4 @@
-//! What a copier knows of its archive. Every change of the archive goes through here, and updates the status.
+//! A copier's view of its archive. Every change of the archive goes through here, and updates the status.
 //!
 //! The ledger remembers the promises for as long as the process runs. So it notices a loss even if the record is
 //! lost too.
@@ -41,7 +41,7 @@ pub(super) struct Ledger<'a> {
     /// The record was missing or damaged, and with it the settings of the archive.
     lacked_record: Cell<bool>,
     started_at: Instant,
-    /// When the record's clock was last advanced.
+    /// The moment of the last advance of the record's clock.
     ticked_at: Cell<Instant>,
     pub(super) listed_at: Cell<Instant>,
     /// Held while the record is read and merged.

@@ -21,8 +21,8 @@ pub(super) struct Upkeep<'a> {
     ledger: &'a Ledger<'a>,
     timeline: TimelineId,
     tidied_at: Option<Instant>,
-    /// When each segment was first seen to contain others. These stay for one more review, so that a listing
-    /// that is under way finds the ones or the other.
+    /// Merged segments, each with the moment at which it was first seen. Their sources stay for one more review.
+    /// So a running listing finds either the sources or the merged segment.
     covers: BTreeMap<SegmentName, Instant>,
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Places {
 #[derive(Debug, Default)]
 struct PlacesState {
     busy: usize,
-    /// Since when each connection is silent, and the signal that ends it. By a number that grows.
+    /// Silent connections, oldest first. Each has the start of its silence, and the signal that ends it.
     silent: BTreeMap<u64, (Instant, Arc<Notify>)>,
     last_number: u64,
 }

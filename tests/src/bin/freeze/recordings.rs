@@ -1,8 +1,8 @@
 //! Runs the steps of `tests/freeze/recordings/` with a release, and adds its answers.
 //!
 //! The steps are those of [`Replay`], but their answers are absent, or name only what the step waits for.
-//! Two more fields shorten an answer: `depth` empties what is nested deeper, and `without` lists fields
-//! that differ between runs.
+//! Two more fields shorten an answer: `depth` empties what is nested deeper, and `without` lists the
+//! fields that differ between runs.
 //!
 //! A line `{"freeze":[FILES]}` kills the nodes, and packs their data directories with these files. The
 //! recording then has only the later steps, which start from that archive.

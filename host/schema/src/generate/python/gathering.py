@@ -50,7 +50,7 @@ def _entry_of(call: _Call) -> bytes | None:
     """Returns the JSON of a call within a request, unless the call needs its own."""
     is_call = call.path.startswith(("/v1/call", "/v1/query"))
     key = call.headers.get("Idempotency-Key")
-    # One call with NaN, which is not JSON, would spoil the request.
+    # NaN is not JSON, so a call with it would spoil the whole request.
     is_json = b"NaN" not in call.body and b"Infinity" not in call.body
     if not is_call or not is_json or len(call.body) > _GATHERED_BYTES_MAX // 2:
         return None
@@ -154,5 +154,5 @@ async def _exchange_gathered(request: _Call, replies: tuple[_Reply, ...]) -> Non
                 reply.set_exception(error)
 
 
-#: Only those with calls under way.
+#: The gatherings that have calls under way.
 _gatherings: dict[object, _Gathering] = {}

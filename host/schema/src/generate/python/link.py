@@ -47,7 +47,7 @@ class _Link:
         self.capabilities = ""
         #: Value of the header `Quorate-Session`. Empty before the first stream.
         self.session = ""
-        #: Until when each node gets no gathered calls, because it has refused some.
+        #: Nodes that have refused gathered calls, each with the time of the next try.
         self.alone_until: dict[str, float] = {}
         self.is_closed = False
         #: Breaks the connection of the stream.

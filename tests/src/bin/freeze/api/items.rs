@@ -32,7 +32,7 @@ pub(super) fn uses(crates: &Crates, path: &str, item: Item<'_>) -> Vec<String> {
             if !IMPLEMENTED_FOR_PROGRAMS.contains(&item.name()) {
                 uses.push(implementation(syntax, path));
             }
-            // Those for Quorate's own types are listed with the types.
+            // Implementations for Quorate's own types are listed with the types.
             let blocks = item.others(&inner["implementations"]).map(|it| it.inner().1);
             let is_own = |block: &Value| {
                 syntax.of_type(&block["for"]).is_some_and(|it| it.starts_with("quorate"))
