@@ -66,8 +66,8 @@ impl Bounds {
         self
     }
 
-    /// Returns the first `limit` stored entries, but never more than 10 000. Stops after the entry
-    /// that reaches `bytes`.
+    /// Returns the first `limit` stored entries, but never more than 10 000. Stops once the
+    /// entries have `bytes` bytes.
     pub(super) fn first(&self, store: Store<'_>, limit: u32, bytes: usize) -> Result<Vec<Entry>> {
         let mut cursor = Cursor::new(store, self.clone(), Parts::KeysAndValues);
         let mut entries = Vec::new();

@@ -40,7 +40,7 @@ pub(super) fn quoted(text: &str) -> String {
     serde_json::to_string(text).expect("a string is JSON")
 }
 
-/// What a type asks a deserializer for.
+/// The kind of value that a type requests from a deserializer.
 #[derive(Clone, Copy)]
 enum Part {
     Scalar(&'static str),
