@@ -61,6 +61,9 @@ pub struct Variant {
     pub returns: Option<String>,
     /// Old names that the module still accepts (`x-aliases`).
     pub aliases: Vec<String>,
+    /// Path of properties from the arguments of this command or query to the key that chooses its
+    /// partition (`x-key`). It is empty if the arguments are the key.
+    pub key: Option<Vec<String>>,
     /// The variant as JSON Schema.
     pub schema: Value,
 }
@@ -107,6 +110,7 @@ impl Variant {
             description: description(schema),
             returns: schema["x-returns"].as_str().map(str::to_owned),
             aliases: aliases.filter_map(Value::as_str).map(str::to_owned).collect(),
+            key: key_path(schema),
             schema: schema.clone(),
         }
     }
@@ -167,6 +171,12 @@ pub(crate) fn is_public(schema: &Value) -> bool {
     schema["x-visitors"] == true
 }
 
+/// Returns the path to the key in the JSON Schema of a command, query or message.
+pub(crate) fn key_path(schema: &Value) -> Option<Vec<String>> {
+    let names = schema["x-key"].as_array()?.iter();
+    names.map(|name| name.as_str().map(str::to_owned)).collect()
+}
+
 /// Returns the name in a reference, which is a JSON pointer in a URI.
 pub(crate) fn referred(reference: &str) -> String {
     let mut rest = reference.rsplit('/').next().unwrap_or_default().as_bytes();
@@ -204,6 +214,7 @@ fn own_type(fields: &Map<String, Value>) -> Type {
                 description: None,
                 returns: None,
                 aliases: Vec::new(),
+                key: None,
                 schema: serde_json::json!({ "type": name }),
             };
             Type::OneOf(names.map(variant).collect())
