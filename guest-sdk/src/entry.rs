@@ -12,6 +12,7 @@ use crate::module::{Module, Timer};
 use crate::store::{activation, check, migration, session_hooks, stored, typed_jobs};
 use crate::user::UserModule;
 use crate::wire::{self, Call, Header, Returned};
+use crate::{messages, place};
 
 const AS_IN_ABI: &str = "the host encodes calls as the ABI says";
 
@@ -85,7 +86,7 @@ fn user_operation<M: UserModule>(
         (Export::UserCommand, Call::Command { payload }) => {
             let (user, payload) = wire::split_user(payload).expect(AS_IN_ABI);
             let user = user.ok_or_else(Error::forbidden)?;
-            if typed_jobs::untag::<M>(payload).is_some() {
+            if typed_jobs::untag::<M>(payload).is_some() || messages::is_reserved::<M>(payload) {
                 return Err(Error::forbidden());
             }
             let command = decode::<M, M::Command>("command", payload)?;
@@ -94,6 +95,9 @@ fn user_operation<M: UserModule>(
         }
         (Export::UserQuery, Call::Query { payload }) => {
             let (user, payload) = wire::split_user(payload).expect(AS_IN_ABI);
+            if messages::is_reserved::<M>(payload) {
+                return Err(Error::forbidden());
+            }
             let query = decode::<M, M::Query>("query", payload)?;
             let cx = &ReadContext::new(host, header);
             let answer = match user {
@@ -113,6 +117,12 @@ fn operation<M: Module>(
     call: Call<'_>,
 ) -> Result<Returned> {
     if let (Export::Query, Call::Query { payload }) = (export, &call) {
+        if let Some(module) = M::__MESSAGING
+            && messages::is_reserved::<M>(payload)
+        {
+            let cx = &ReadContext::new(host, header);
+            return messages::query(cx, module.relay, payload).map(Returned::Response);
+        }
         let query = decode::<M, M::Query>("query", payload)?;
         let answer = M::query(&ReadContext::new(host, header), query).map_err(for_client::<M>)?;
         return encode::<M, M::Answer>(&answer).map(Returned::Response);
@@ -124,6 +134,11 @@ fn operation<M: Module>(
             if let Some((jobs, report)) = typed_jobs::untag::<M>(payload) {
                 jobs.take_report(cx, report).map_err(for_client::<M>)?;
                 return Ok(Returned::Response(b"null".to_vec()));
+            }
+            if let Some(module) = M::__MESSAGING
+                && messages::is_reserved::<M>(payload)
+            {
+                return messages::command(cx, &module, payload).map(Returned::Response);
             }
             let command = decode::<M, M::Command>("command", payload)?;
             let response = M::command(cx, command).map_err(for_client::<M>)?;
@@ -170,6 +185,9 @@ fn operation<M: Module>(
         (Export::Init, Call::Init { argument }, _) => {
             M::init(cx, argument)?;
             M::COLLECTIONS.iter().for_each(|collection| collection.start(cx));
+            if const { M::__MESSAGING.is_some() } {
+                place::mark_unused(cx)?;
+            }
         }
         (Export::Migrate, Call::Migrate(step), _) => {
             return migration::migration_step(cx, step, M::migrate_step).map(Returned::from);
@@ -226,6 +244,9 @@ fn convert<M: Module>(input: &[u8], direction: Direction) -> Result<Vec<u8>> {
         1 | 5 if typed_jobs::untag::<M>(bytes).is_some() => codec::from_json(bytes)
             .map(|_: IgnoredAny| bytes.to_vec())
             .map_err(|malformed| Error::malformed_payload("job", &malformed)),
+        1 | 3 if messages::is_reserved::<M>(bytes) => codec::from_json(bytes)
+            .map(|_: IgnoredAny| bytes.to_vec())
+            .map_err(|malformed| Error::malformed_payload("call", &malformed)),
         1 => convert_as::<M, M::Command>("command", bytes, direction),
         2 => convert_as::<M, M::Response>("response", bytes, direction),
         3 => convert_as::<M, M::Query>("query", bytes, direction),

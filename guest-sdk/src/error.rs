@@ -57,6 +57,16 @@ impl Error {
     pub const FORBIDDEN: u32 = 0xffff_000c;
     /// [`Map::patch`](crate::Map::patch) has found no entry with this key.
     pub const NO_ROW: u32 = 0xffff_000d;
+    /// The key of a command or query belongs to another partition, which the message names.
+    pub const WRONG_PARTITION: u32 = 0xffff_000e;
+    /// Too many messages of an [`Outbox`](crate::Outbox) wait for their receiver.
+    pub const OUTBOX_FULL: u32 = 0xffff_000f;
+    /// An operator has returned the message to its sender. It had no effect on the receiver.
+    pub const RETURNED: u32 = 0xffff_0010;
+    /// The cluster has another [`Place`](crate::Place), or has data that cannot become a partition.
+    pub const WRONG_PLACE: u32 = 0xffff_0011;
+    /// An operator's command does not fit the state of the messages between two partitions.
+    pub const WRONG_PAIR_STATE: u32 = 0xffff_0012;
 
     /// Creates an error. The client receives `message` as UTF-8.
     ///

@@ -46,6 +46,8 @@ pub struct Function {
     pub is_open: bool,
     /// True if visitors and all users may call the query.
     pub is_public: bool,
+    /// The index of the parameter with the key, and the fields that lead to the key in it, with dots between them.
+    pub key: Option<(usize, &'static str)>,
     /// The doc comment.
     pub description: &'static str,
     /// The parameters that a call has.

@@ -11,6 +11,7 @@
 //! - [`Jobs`] gives work to clients, and repeats it after a failure.
 //! - [`SessionMap`] has entries that end with their session, such as locks. [`Sessions`] knows all
 //!   clients.
+//! - An [`Outbox`] sends messages to another service or partition.
 //! - A [`Sender`] tells a function that is open to users who has called it.
 //!
 //! Nodes must compute the same results, so a module must be deterministic:
@@ -67,10 +68,12 @@ mod export;
 mod functions;
 mod host;
 mod manifest;
+mod messages;
 mod migration;
 mod module;
 #[doc(hidden)]
 pub mod native;
+mod place;
 mod random;
 #[cfg(feature = "schema")]
 mod schema;
@@ -92,8 +95,10 @@ pub use context::{Context, ReadContext};
 pub use error::{Error, NamedError, Result};
 pub use functions::{Caller, Payload, TypedCall};
 pub use host::{Level, Order};
+pub use messages::protocol::Peer;
 pub use migration::{MigrationProgress, MigrationStep};
 pub use module::{Module, Timer};
+pub use place::{Place, partition_of};
 pub use random::Random;
 #[cfg(feature = "decimal")]
 pub use rust_decimal::{self, Decimal};
@@ -101,8 +106,8 @@ pub use schemars::JsonSchema;
 pub use session::{Capabilities, SessionEnd, SessionId, Timestamp};
 pub use store::{
     Collection, Collections, EncodeKey, FailedJob, HasPrefix, Index, Item, Job, JobState,
-    JobTotals, Jobs, Key, Map, Page, Piece, Range, Rows, Sequence, SessionMap, Sessions, Set,
-    SetRange, Store, StoreMut, Table, TableIndex, Timers, Topics, TypedJobs,
+    JobTotals, Jobs, Key, Map, Outbox, Page, Piece, Range, Rows, Sequence, SessionMap, Sessions,
+    Set, SetRange, Store, StoreMut, Table, TableIndex, Timers, Topics, TypedJobs,
 };
 #[cfg(feature = "bytes")]
 pub use types::bytes::Bytes;
@@ -115,10 +120,11 @@ pub use work::{JobAttempt, JobError};
 ///
 /// | option | meaning |
 /// |---|---|
-/// | `collections(A, B)` | all collections, except indexes and timers |
+/// | `collections(A, B)` | all collections, except indexes, timers and outboxes |
 /// | `dropped("drafts", "cards.remark")` | see [`Module::DROPPED`] |
 /// | `error = BankError` | the enum with [`#[derive(ModuleError)]`](ModuleError) |
 /// | `request = Job<Mail>` | the type of requests to clients |
+/// | `relay = "courier"` | the name of the client that may carry messages; `relay` by default |
 /// | `state_version = 2` | see [`Module::STATE_VERSION`]; 1 by default |
 /// | `name = "bank"` | the name of the module; by default that of the crate |
 ///
@@ -132,6 +138,8 @@ pub use work::{JobAttempt, JobError};
 /// | `#[schedule("0 8 * * MON")]` | the planned [`Timestamp`]. The expression is that of cron, in UTC |
 /// | `#[job_done(JOBS)]` | a [`Job`] of [`TypedJobs`], and the result of its worker |
 /// | `#[job_failed(JOBS)]` | the [`Job`] whose last attempt has failed |
+/// | `#[message(from = "orders", key = account)]` | optionally `&`[`Peer`], and a message of an [`Outbox`]. Repeat `from` for each sender. `key` is a field of the message |
+/// | `#[refused(OUTBOX)]` | a message of this [`Outbox`], and the [`Error`] with which its receiver has refused it |
 /// | `#[init]`, `#[session_created]`, `#[session_expired]`, `#[request_acknowledged]` | as in [`Module`] |
 /// | `#[migrate(from = 1)]`, `#[migrate_down(to = 1)]` | a [`MigrationStep`]. The result is `()` or a [`MigrationProgress`] |
 ///
@@ -144,6 +152,9 @@ pub use work::{JobAttempt, JobError};
 /// | `alias = "create"` | also `{"create":{"owner":"ann"}}` |
 /// | `transparent` | `{"open-account":"ann"}`, for a single parameter |
 /// | `unnamed` | `"ann"`, or `null` without a parameter, for the only command or query |
+///
+/// The option `key = account`, or `key = order.id`, names the string or integer that selects the partition of a call.
+/// Another partition refuses the call with [`Error::WRONG_PARTITION`].
 ///
 /// Users, the people who sign in on a web page, can call only functions with the option `users`. Such a function
 /// takes a [`Sender`] after the context. A query with the option `public` takes none: it gives the same answer to
@@ -211,8 +222,9 @@ pub mod prelude {
     pub use crate::{
         Capabilities, Codec, CodecName, Collections, Context, Error, FailedJob, Index, Item, Job,
         JobState, JobTotals, Jobs, Json, Level, Malformed, Map, MigrationProgress, MigrationStep,
-        Module, Page, Raw, ReadContext, Result, Sequence, SessionEnd, SessionId, SessionMap,
-        Sessions, Set, Table, Timer, Timers, Timestamp, Topics, TypedJobs, export_module, log,
+        Module, Outbox, Page, Raw, ReadContext, Result, Sequence, SessionEnd, SessionId,
+        SessionMap, Sessions, Set, Table, Timer, Timers, Timestamp, Topics, TypedJobs,
+        export_module, log,
     };
 }
 
@@ -231,6 +243,10 @@ pub mod __private {
         erase, ignore_timer,
     };
     pub use crate::manifest::Manifest;
+    #[cfg(not(target_arch = "wasm32"))]
+    pub use crate::messages::relay;
+    pub use crate::messages::{MessageHandler, MessageType, Messaging, RefusalHandler, protocol};
+    pub use crate::place::{PARTITIONS_MAX, PLACE_KEY};
     pub use crate::store::schedules::{Cron, Schedule};
     pub use crate::store::typed_jobs::DoneJob;
     pub use crate::work::{JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON};

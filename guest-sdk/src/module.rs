@@ -72,6 +72,9 @@ pub trait Module: Sized + 'static {
     /// The tables of [`#[module]`](macro@crate::module).
     #[doc(hidden)]
     const __DEFINITION: Option<crate::functions::Definition> = None;
+    /// The tables of keys, messages and outboxes, if the module has any.
+    #[doc(hidden)]
+    const __MESSAGING: Option<crate::messages::Messaging<Self>> = None;
 
     /// Codec of the payloads, such as [`Json`](crate::Json).
     type Codec: CodecName

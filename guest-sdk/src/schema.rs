@@ -16,6 +16,8 @@ pub(crate) fn of<M: Module>() -> Value {
     let jobs = M::COLLECTIONS.iter().filter_map(|it| Some((it.name(), it.typed_jobs()?)));
     let jobs: Vec<_> =
         jobs.map(|(name, it)| (name, it.schemas(&mut received, &mut sent))).collect();
+    let messages =
+        M::__MESSAGING.map(|it| crate::messages::schema::parts(&it, &mut sent, &mut received));
     let (mut sent_part, mut received_part) = match M::__DEFINITION {
         Some(definition) => crate::functions::schema::parts(&definition, &mut sent, &mut received),
         None => (
@@ -30,6 +32,10 @@ pub(crate) fn of<M: Module>() -> Value {
         ),
     };
     received_part["request"] = request;
+    if let Some((messages, outboxes)) = messages {
+        sent_part["messages"] = messages;
+        received_part["outboxes"] = outboxes;
+    }
     for (name, (payload, result)) in jobs {
         received_part["jobs"][name] = payload;
         sent_part["job-results"][name] = result;

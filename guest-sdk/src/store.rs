@@ -19,6 +19,7 @@ mod key;
 mod manual_migration;
 mod map;
 pub(crate) mod migration;
+mod outbox;
 mod page;
 mod range;
 pub(crate) mod schedules;
@@ -43,6 +44,7 @@ pub use jobs::Jobs;
 pub use key::{EncodeKey, HasPrefix, Key};
 pub use manual_migration::Piece;
 pub use map::Map;
+pub use outbox::Outbox;
 pub use page::Page;
 pub use range::{Range, SetRange};
 pub use sequence::Sequence;
@@ -65,6 +67,7 @@ use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/build/data.md")]
 #[doc = include_str!("../../docs/build/jobs.md")]
+#[doc = include_str!("../../docs/build/messages.md")]
 #[doc = include_str!("../../docs/build/migrations.md")]
 #[doc = include_str!("../../docs/build/users.md")]
 struct Manual;

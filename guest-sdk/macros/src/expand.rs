@@ -2,15 +2,21 @@
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
-use syn::Ident;
 use syn::spanned::Spanned;
+use syn::{Ident, Path};
 
 use crate::field::Field;
+use crate::message::{messaging, optional};
 use crate::module::{Form, Function, Hook, Module, is_named, is_unit, last_segment};
 
 pub(crate) fn module(module: &Module) -> TokenStream {
     let Module { ty, state_version, collections, dropped, .. } = module;
-    let collections = collections.iter().map(|path| quote_spanned!(path.span()=> &#path));
+    let outboxes = module.hooks.iter().filter(|hook| hook.kind == "refused");
+    let outboxes: Vec<_> = outboxes.map(|hook| &hook.subject).collect();
+    let is_outbox =
+        |path: &Path| outboxes.iter().any(|it| it.to_string() == quote!(#path).to_string());
+    let collections = collections.iter().filter(|path| !is_outbox(path));
+    let collections = collections.map(|path| quote_spanned!(path.span()=> &#path));
     let timers = module.hooks.iter().filter(|hook| hook.kind == "timer").map(|hook| &hook.subject);
     let schedules = module.hooks.iter().filter(|hook| hook.kind == "schedule").map(schedule);
     let request = module.request.as_ref().map_or_else(|| quote!(()), |ty| quote!(#ty));
@@ -22,12 +28,13 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     let queries = module.queries.iter().map(describe);
     let run_command = dispatch(&module.commands, Entrance::Clients);
     let run_query = dispatch(&module.queries, Entrance::Clients);
+    let messaging = messaging(module);
     let (hooks, exports, calls) = (hooks(module), exports(module), calls(module));
     quote! {
         #[automatically_derived]
         impl ::quorate_guest::Module for #ty {
             const STATE_VERSION: u32 = #state_version;
-            const COLLECTIONS: ::quorate_guest::Collections<Self> = &[#(#collections,)* #(&#timers,)* #(&#schedules),*];
+            const COLLECTIONS: ::quorate_guest::Collections<Self> = &[#(#collections,)* #(&#outboxes,)* #(&#timers,)* #(&#schedules),*];
             const DROPPED: &'static [&'static str] = &[#(#dropped),*];
             const __DEFINITION: ::core::option::Option<::quorate_guest::__private::Definition> =
                 ::core::option::Option::Some(::quorate_guest::__private::Definition {
@@ -35,6 +42,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
                     queries: &[#(#queries),*],
                     errors: #errors,
                 });
+            #messaging
             type Codec = ::quorate_guest::Json;
             type Command = ::quorate_guest::__private::Call<Self, false>;
             type Response = ::quorate_guest::__private::Reply;
@@ -124,13 +132,23 @@ fn exports(module: &Module) -> TokenStream {
 /// Returns the entry for the table of commands or queries.
 fn describe(function: &Function) -> TokenStream {
     let Function {
-        name, aliases, form, is_open, is_public, description, parameters, result, ..
+        name,
+        aliases,
+        form,
+        is_open,
+        is_public,
+        key,
+        description,
+        parameters,
+        result,
+        ..
     } = function;
     let form = match form {
         Form::Fields => quote!(Fields),
         Form::Transparent => quote!(Transparent),
         Form::Unnamed => quote!(Unnamed),
     };
+    let key = optional(key.as_ref().map(|(index, path)| quote!((#index, #path))));
     let parameters = parameters.iter().map(Field::describe);
     let result = quote_spanned!(result.span()=> ::quorate_guest::__private::ValueType::of_result::<#result>());
     quote!(::quorate_guest::__private::Function {
@@ -139,6 +157,7 @@ fn describe(function: &Function) -> TokenStream {
         form: ::quorate_guest::__private::Form::#form,
         is_open: #is_open,
         is_public: #is_public,
+        key: #key,
         description: #description,
         parameters: &[#(#parameters),*],
         result: #result,
@@ -167,6 +186,8 @@ fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
         Entrance::Users => (quote!(::quorate_guest::Sender::User(__user)), forbidden),
         Entrance::Visitors => (TokenStream::new(), forbidden),
     };
+    let check_key =
+        functions.iter().any(|it| it.key.is_some()).then(|| quote!(__call.check_key(#cx)?;));
     let functions = functions.iter().enumerate();
     let reachable = functions.filter(|(_, it)| match entrance {
         Entrance::Clients => true,
@@ -181,6 +202,7 @@ fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
         quote!(#index => __function.reply(&#call),)
     });
     quote! {
+        #check_key
         let (__index, __function, mut __values) = __call.into_parts();
         match __index {
             #(#arms)*
@@ -195,7 +217,7 @@ fn local(name: &str, place: Span) -> Ident {
 }
 
 /// Returns the call of a hook, with as many of the variables `offered` as it takes.
-fn call(hook: &Hook, offered: &[&str]) -> TokenStream {
+pub(crate) fn call(hook: &Hook, offered: &[&str]) -> TokenStream {
     let (ident, cx) = (&hook.ident, local("__cx", Span::call_site()));
     let arguments = offered.iter().zip(&hook.parameters).map(|(name, place)| local(name, *place));
     quote_spanned!(hook.result.span()=> Self::#ident(#cx #(, #arguments)*)?)

@@ -7,6 +7,7 @@ mod cron;
 mod error;
 mod expand;
 mod field;
+mod message;
 mod module;
 
 use proc_macro::TokenStream;

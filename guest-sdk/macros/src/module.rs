@@ -14,14 +14,16 @@ use syn::{
 
 use crate::cron;
 use crate::field::{self, Field};
+use crate::message::{Handler, KeyPath};
 
 /// The attributes of hooks, and the parameters that follow the context.
-const HOOKS: [(&str, &[&str]); 10] = [
+const HOOKS: [(&str, &[&str]); 11] = [
     ("init", &["argument: &[u8]"]),
     ("timer", &["key"]),
     ("schedule", &["due: Timestamp"]),
     ("job_done", &["job", "result"]),
     ("job_failed", &["job"]),
+    ("refused", &["message", "error: Error"]),
     ("session_created", &["session: SessionId", "capabilities: &Capabilities"]),
     (
         "session_expired",
@@ -40,8 +42,10 @@ pub(crate) struct Module {
     pub(crate) dropped: Vec<LitStr>,
     pub(crate) error: Option<Type>,
     pub(crate) request: Option<Type>,
+    pub(crate) relay: Option<LitStr>,
     pub(crate) commands: Vec<Function>,
     pub(crate) queries: Vec<Function>,
+    pub(crate) handlers: Vec<Handler>,
     pub(crate) hooks: Vec<Hook>,
 }
 
@@ -56,6 +60,8 @@ pub(crate) struct Function {
     pub(crate) is_open: bool,
     /// True if visitors and all users may call the query. It takes no `Sender`.
     pub(crate) is_public: bool,
+    /// The index of the parameter with the key, and the fields that lead to the key in it.
+    pub(crate) key: Option<(usize, String)>,
     pub(crate) description: String,
     pub(crate) parameters: Vec<Field>,
     pub(crate) result: Type,
@@ -73,7 +79,7 @@ pub(crate) struct Hook {
     /// The name of the attribute.
     pub(crate) kind: &'static str,
     pub(crate) ident: Ident,
-    /// The timers or jobs that the hook serves, the other state version of a migration, or the fields of a schedule.
+    /// The timers, jobs or outbox that the hook serves, the other state version of a migration, or the fields of a schedule.
     pub(crate) subject: TokenStream,
     /// The places of the parameters after the context.
     pub(crate) parameters: Vec<Span>,
@@ -91,8 +97,10 @@ impl Module {
             dropped: Vec::new(),
             error: None,
             request: None,
+            relay: None,
             commands: Vec::new(),
             queries: Vec::new(),
+            handlers: Vec::new(),
             hooks: Vec::new(),
         };
         let mut mistakes = Vec::new();
@@ -116,6 +124,7 @@ impl Module {
             "state_version" => self.state_version = state_version(option)?,
             "error" => self.error = Some(option.value()?.parse()?),
             "request" => self.request = Some(option.value()?.parse()?),
+            "relay" => self.relay = Some(option.value()?.parse()?),
             "collections" => {
                 let list;
                 syn::parenthesized!(list in option.input);
@@ -131,7 +140,7 @@ impl Module {
                 return Err(option.error(text));
             }
             _ => {
-                let text = "expected `name`, `state_version`, `collections`, `dropped`, `error` or `request`";
+                let text = "expected `name`, `state_version`, `collections`, `dropped`, `error`, `request` or `relay`";
                 return Err(option.error(text));
             }
         }
@@ -151,6 +160,9 @@ impl Module {
             let hook = Hook::parse(kind, offered, attribute, &function.sig, &parameters)?;
             return self.add_hook(hook, attribute);
         }
+        if kind == "message" {
+            return self.add_handler(Handler::parse(attribute, function, &parameters)?);
+        }
         let function = Function::parse(attribute, function, &parameters)?;
         let others = if kind == "query" { &mut self.queries } else { &mut self.commands };
         for other in others.iter() {
@@ -165,6 +177,17 @@ impl Module {
             }
         }
         others.push(function);
+        Ok(())
+    }
+
+    fn add_handler(&mut self, handler: Handler) -> Result<()> {
+        if let Some(Handler { ident, name, .. }) =
+            self.handlers.iter().find(|other| other.name == handler.name)
+        {
+            let text = format!("`{ident}` already takes the message `{name}`");
+            return Err(Error::new_spanned(&handler.ident, text));
+        }
+        self.handlers.push(handler);
         Ok(())
     }
 
@@ -198,12 +221,14 @@ impl Function {
             form: Form::Fields,
             is_open: false,
             is_public: false,
+            key: None,
             description: field::description(&item.attrs),
             parameters: Vec::new(),
             result: result(&item.sig)?,
         };
+        let mut key = None;
         if !matches!(attribute.meta, Meta::Path(_)) {
-            attribute.parse_nested_meta(|option| function.set(&option))?;
+            attribute.parse_nested_meta(|option| function.set(&option, &mut key))?;
         }
         if function.is_public && (function.is_open || !attribute.path().is_ident("query")) {
             let text = "`public` is only for queries, and includes `users`";
@@ -219,6 +244,7 @@ impl Function {
             }
         };
         function.parameters = parameters.iter().copied().map(parameter).collect::<Result<_>>()?;
+        function.key = key.map(|key| key.in_parameters(&function.parameters)).transpose()?;
         let mistake = match (function.form, parameters.len()) {
             (Form::Transparent, 0 | 2..) => "`transparent` needs one parameter after the context",
             (Form::Unnamed, 2..) => "`unnamed` allows only one parameter after the context",
@@ -227,8 +253,9 @@ impl Function {
         Err(Error::new_spanned(attribute, mistake))
     }
 
-    fn set(&mut self, option: &ParseNestedMeta<'_>) -> Result<()> {
+    fn set(&mut self, option: &ParseNestedMeta<'_>, key: &mut Option<KeyPath>) -> Result<()> {
         match text_of(&option.path).as_str() {
+            "key" => *key = Some(KeyPath::parse(option)?),
             "name" => self.name = option.value()?.parse::<LitStr>()?.value(),
             "alias" => self.aliases.push(option.value()?.parse::<LitStr>()?.value()),
             "transparent" => self.form = Form::Transparent,
@@ -236,8 +263,7 @@ impl Function {
             "users" => self.is_open = true,
             "public" => self.is_public = true,
             _ => {
-                let text =
-                    "expected `users`, `public`, `name`, `alias`, `transparent` or `unnamed`";
+                let text = "expected `users`, `public`, `key`, `name`, `alias`, `transparent` or `unnamed`";
                 return Err(option.error(text));
             }
         }
@@ -278,6 +304,7 @@ impl Hook {
                 schedule(&signature.ident, &text)?
             }
             "job_done" | "job_failed" => collection("(JOBS)")?.to_token_stream(),
+            "refused" => collection("(OUTBOX)")?.to_token_stream(),
             "migrate" => version("from")?.to_token_stream(),
             "migrate_down" => version("to")?.to_token_stream(),
             _ if matches!(attribute.meta, Meta::Path(_)) => TokenStream::new(),
@@ -311,13 +338,14 @@ fn schedule(function: &Ident, expression: &LitStr) -> Result<TokenStream> {
     )
 }
 
-fn text_of(path: &Path) -> String {
+pub(crate) fn text_of(path: &Path) -> String {
     path.get_ident().map(Ident::to_string).unwrap_or_default()
 }
 
 fn is_ours(attribute: &Attribute) -> bool {
     let name = text_of(attribute.path());
-    name == "command" || name == "query" || HOOKS.iter().any(|(hook, _)| *hook == name)
+    ["command", "query", "message"].contains(&name.as_str())
+        || HOOKS.iter().any(|(hook, _)| *hook == name)
 }
 
 /// Removes the attributes that the compiler does not know.
@@ -381,7 +409,7 @@ fn parameters<'a>(signature: &'a Signature, kind: &str) -> Result<Vec<&'a PatTyp
     }
 }
 
-fn parameter(parameter: &PatType) -> Result<Field> {
+pub(crate) fn parameter(parameter: &PatType) -> Result<Field> {
     let Pat::Ident(pattern) = &*parameter.pat else {
         let text = "a parameter needs a plain name, because clients send it by this name";
         return Err(Error::new_spanned(&parameter.pat, text));
@@ -403,7 +431,7 @@ fn parameter(parameter: &PatType) -> Result<Field> {
 }
 
 /// Returns `T` of a function that returns `Result<T>`.
-fn result(signature: &Signature) -> Result<Type> {
+pub(crate) fn result(signature: &Signature) -> Result<Type> {
     let text = "this function must return `Result<T>`, or `Result<()>` if it has no result";
     let ReturnType::Type(_, ty) = &signature.output else {
         return Err(Error::new_spanned(&signature.ident, text));

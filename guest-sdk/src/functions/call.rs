@@ -12,8 +12,9 @@ use serde_json::value::RawValue;
 
 use super::value::Expected;
 use super::{AnyValue, Field, FieldsJson, Form, Function, TypedCall, Values, decode_fields};
-use crate::codec;
+use crate::context::{Context, ReadContext};
 use crate::module::Module;
+use crate::{codec, place};
 
 /// A command or query of `M`, with its arguments.
 pub struct Call<M, const IS_QUERY: bool> {
@@ -38,6 +39,12 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
         &Self::FUNCTIONS[self.index]
     }
 
+    fn key(&self) -> crate::Result<Option<String>> {
+        let Some((index, path)) = self.function().key else { return Ok(None) };
+        let json = self.function().parameters[index].ty.encode(&*self.arguments[index]);
+        place::key_in(json.map_err(|error| codec::not_json(&error))?.get(), path).map(Some)
+    }
+
     /// Returns the index of the function, the function, and its arguments.
     pub fn into_parts(self) -> (usize, &'static Function, Values) {
         (self.index, self.function(), Values::new(self.arguments))
@@ -48,10 +55,28 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
         #[cfg(not(target_arch = "wasm32"))]
         for (parameter, value) in self.function().parameters.iter().zip(&self.arguments) {
             if let Err(error) = (parameter.ty.check_argument)(&**value) {
-                return TypedCall::new(Err(error), &self.function().result);
+                return TypedCall::new(Err(error), None, &self.function().result);
             }
         }
-        TypedCall::new(codec::to_json(&self), &self.function().result)
+        let (payload, key) = match self.key() {
+            Ok(key) => (codec::to_json(&self), key),
+            Err(error) => (Err(error), None),
+        };
+        TypedCall::new(payload, key, &self.function().result)
+    }
+}
+
+impl<M: Module> Call<M, false> {
+    /// Fails if the key of the command belongs to another partition.
+    pub fn check_key(&self, cx: &mut Context<'_, M>) -> crate::Result<()> {
+        self.key()?.map_or(Ok(()), |key| place::check_key(place::rely_on(cx)?.as_ref(), &key))
+    }
+}
+
+impl<M: Module> Call<M, true> {
+    /// Fails if the key of the query belongs to another partition.
+    pub fn check_key(&self, cx: &ReadContext<'_>) -> crate::Result<()> {
+        self.key()?.map_or(Ok(()), |key| place::check_key(cx.place()?.as_ref(), &key))
     }
 }
 

@@ -28,13 +28,18 @@ pub trait Caller<M: Module>: Sized {
 #[derive(Debug)]
 pub struct TypedCall<T> {
     payload: Result<Vec<u8>>,
+    key: Option<String>,
     result: &'static ValueType,
     result_type: PhantomData<fn() -> T>,
 }
 
 impl<T> TypedCall<T> {
-    pub(super) fn new(payload: Result<Vec<u8>>, result: &'static ValueType) -> Self {
-        Self { payload, result, result_type: PhantomData }
+    pub(super) fn new(
+        payload: Result<Vec<u8>>,
+        key: Option<String>,
+        result: &'static ValueType,
+    ) -> Self {
+        Self { payload, key, result, result_type: PhantomData }
     }
 }
 
@@ -45,6 +50,11 @@ impl<T: 'static> TypedCall<T> {
     /// [`Error::NOT_ENCODABLE`](crate::Error::NOT_ENCODABLE) if an argument has no JSON.
     pub fn payload(&self) -> Result<Vec<u8>> {
         self.payload.clone()
+    }
+
+    /// Returns the key of the call, if its function has one. [`partition_of`](crate::partition_of) finds its partition.
+    pub fn key(&self) -> Option<&str> {
+        self.key.as_deref()
     }
 
     /// Decodes the response or answer.

@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 
 use crate::error::Error;
 use crate::host::{Entry, Host, KeyRange, Level, Order, Parts};
+use crate::messages::is_own_key;
 use crate::module::Module;
 use crate::session::SessionId;
 
@@ -23,7 +24,8 @@ impl<M: Module> Host for ListedWrites<'_, M> {
     fn put(&self, key: &[u8], value: &[u8]) {
         // A key without a name and a zero byte belongs to no collection.
         if let Some(end @ 1..) = key.iter().position(|byte| *byte == 0) {
-            let is_listed = M::COLLECTIONS.iter().any(|it| it.check_entry(key, value).is_some());
+            let is_listed = is_own_key::<M>(key)
+                || M::COLLECTIONS.iter().any(|it| it.check_entry(key, value).is_some());
             let name = key[..end].escape_ascii();
             assert!(is_listed, "add the collection \"{name}\" to #[module(collections(..))]");
         }

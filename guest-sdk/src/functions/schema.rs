@@ -68,6 +68,11 @@ fn with_access(mut call: Value, function: &Function) -> Value {
     if function.is_public {
         call["x-visitors"] = true.into();
     }
+    if let Some((index, path)) = function.key {
+        let parameter = (function.form == Form::Fields).then(|| function.parameters[index].name);
+        let fields = path.split('.').filter(|name| !name.is_empty());
+        call["x-key"] = parameter.into_iter().chain(fields).collect();
+    }
     call
 }
 

@@ -61,7 +61,7 @@ pub struct ValueType {
     #[cfg(not(target_arch = "wasm32"))]
     pub(super) check_argument: fn(&dyn Any) -> crate::Result<()>,
     #[cfg(feature = "schema")]
-    pub(super) schema: fn(&mut schemars::SchemaGenerator) -> schemars::Schema,
+    pub(crate) schema: fn(&mut schemars::SchemaGenerator) -> schemars::Schema,
 }
 
 impl ValueType {
@@ -96,12 +96,12 @@ impl ValueType {
         }
     }
 
-    pub(super) fn encode(&self, value: &dyn Any) -> serde_json::Result<Box<RawValue>> {
+    pub(crate) fn encode(&self, value: &dyn Any) -> serde_json::Result<Box<RawValue>> {
         (self.encode)(value)
     }
 
     /// Returns the reason if `json` is not of this type.
-    pub(super) fn decode(&self, json: &str) -> Result<AnyValue, String> {
+    pub(crate) fn decode(&self, json: &str) -> Result<AnyValue, String> {
         (self.decode)(json).map_err(|error| {
             // The position counts from the start of this value, which the client does not know.
             let position = format!(" at line {} column {}", error.line(), error.column());

@@ -45,7 +45,7 @@ impl Writes {
 ///
 /// Each write costs an additional read. So this is only for a change that reads its own writes or calls
 /// the module. Others use [`Writes`].
-pub(super) fn atomically<M: Module, T>(
+pub(crate) fn atomically<M: Module, T>(
     cx: &mut Context<'_, M>,
     change: impl FnOnce(&mut Context<'_, M>) -> Result<T>,
 ) -> Result<T> {

@@ -2,6 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::host::Order;
+use crate::messages::is_own_key;
 use crate::module::Module;
 use crate::store::Store;
 use crate::store::budget::Budget;
@@ -42,6 +43,7 @@ pub(crate) fn check_data<M: Module>(
                 }
                 decoded += 1;
             }
+            None if is_own_key::<M>(key) => {}
             None => {
                 let name = &name[..name.len().min(NAME_BYTES_MAX)];
                 if unknown.last() != Some(&name) {

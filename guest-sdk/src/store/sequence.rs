@@ -4,12 +4,16 @@ use crate::codec::Json;
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::module::Module;
+use crate::place::{self, partition_of};
 use crate::store::stored::Stored;
 use crate::store::{Collection, Item, handle};
 
 /// A source of unique numbers 1, 2, 3 and so on: `const IDS: Sequence = Sequence::new("ids")`.
 ///
 /// If an operation fails, its numbers are used again.
+///
+/// A partition skips the numbers that, as keys, belong to other partitions. So its numbers are unique in the whole
+/// service, and a call with such a key reaches the partition that has given it.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -65,7 +69,13 @@ impl Sequence {
     /// # Errors
     /// [`Error::SEQUENCE_EXHAUSTED`] after 2^64 - 1; [`Error::MALFORMED_STATE`].
     pub fn next<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<u64> {
-        let next = self.last(cx)?.checked_add(1).ok_or_else(|| {
+        let place = if const { M::__MESSAGING.is_some() } { place::rely_on(cx)? } else { None };
+        let is_own = |number: &u64| {
+            place
+                .as_ref()
+                .is_none_or(|it| partition_of(&number.to_string(), it.count) == it.partition)
+        };
+        let next = (self.last(cx)?..=u64::MAX).skip(1).find(is_own).ok_or_else(|| {
             Error::reserved(Error::SEQUENCE_EXHAUSTED, "every number of the sequence was given")
         })?;
         self.last.set(cx, &next)?;

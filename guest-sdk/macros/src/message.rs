@@ -1,0 +1,162 @@
+//! Reads and expands keys, `#[message]` and `#[refused]`.
+
+use heck::ToKebabCase;
+use proc_macro2::{Span, TokenStream};
+use quote::{quote, quote_spanned};
+use syn::ext::IdentExt;
+use syn::meta::ParseNestedMeta;
+use syn::punctuated::Punctuated;
+use syn::spanned::Spanned;
+use syn::{Attribute, Error, Ident, ImplItemFn, LitStr, Meta, PatType, Result, Token, Type};
+
+use crate::expand::call;
+use crate::field::{self, Field};
+use crate::module::{Module, is_named, is_unit, parameter, result, text_of};
+
+/// The value of the option `key`.
+pub(crate) struct KeyPath {
+    /// Names in JSON, with dots between them.
+    path: String,
+    span: Span,
+}
+
+impl KeyPath {
+    /// Reads `= order.id`, or `= "order.id"`.
+    pub(crate) fn parse(option: &ParseNestedMeta<'_>) -> Result<Self> {
+        let input = option.value()?;
+        let span = input.span();
+        if input.peek(LitStr) {
+            return Ok(Self { path: input.parse::<LitStr>()?.value(), span });
+        }
+        let names =
+            Punctuated::<Ident, Token![.]>::parse_separated_nonempty_with(input, Ident::parse_any)?;
+        let names: Vec<_> = names.iter().map(|name| name.unraw().to_string()).collect();
+        Ok(Self { path: names.join("."), span })
+    }
+
+    /// Returns the index of the parameter with which the path begins, and the rest of the path.
+    pub(crate) fn in_parameters(&self, parameters: &[Field]) -> Result<(usize, String)> {
+        let (first, rest) = self.path.split_once('.').unwrap_or((&self.path, ""));
+        let Some(index) = parameters.iter().position(|it| it.ident.unraw() == first) else {
+            return Err(Error::new(self.span, format!("the function has no parameter `{first}`")));
+        };
+        let Field { ty, default, .. } = &parameters[index];
+        let unfit = ["Option", "Vec", "bool", "f32", "f64"];
+        if default.is_some() || unfit.iter().any(|name| is_named(ty, name)) {
+            return Err(Error::new(
+                self.span,
+                "a key is a string or an integer that every call has",
+            ));
+        }
+        Ok((index, rest.to_owned()))
+    }
+}
+
+/// A function with `#[message]`.
+pub(crate) struct Handler {
+    pub(crate) ident: Ident,
+    pub(crate) name: String,
+    from: Vec<String>,
+    key: Option<KeyPath>,
+    description: String,
+    takes_peer: bool,
+    ty: Type,
+}
+
+impl Handler {
+    pub(crate) fn parse(
+        attribute: &Attribute,
+        item: &ImplItemFn,
+        parameters: &[&PatType],
+    ) -> Result<Self> {
+        let ident = item.sig.ident.clone();
+        let ([message] | [_, message]) = parameters else {
+            let text = "`#[message]` gets `cx, message: T`, or `cx, from: &Peer, message: T`";
+            return Err(Error::new_spanned(ident, text));
+        };
+        let result = result(&item.sig)?;
+        if !is_unit(&result) {
+            return Err(Error::new_spanned(result, "`#[message]` returns `Result<()>`"));
+        }
+        let mut handler = Self {
+            name: ident.unraw().to_string().to_kebab_case(),
+            ident,
+            from: Vec::new(),
+            key: None,
+            description: field::description(&item.attrs),
+            takes_peer: parameters.len() == 2,
+            ty: parameter(message)?.ty,
+        };
+        if !matches!(attribute.meta, Meta::Path(_)) {
+            attribute.parse_nested_meta(|option| handler.set(&option))?;
+        }
+        if handler.from.is_empty() {
+            let text = "name each service that may send this message: `from = \"orders\"`, or `from = \"self\"`";
+            return Err(Error::new_spanned(attribute, text));
+        }
+        Ok(handler)
+    }
+
+    fn set(&mut self, option: &ParseNestedMeta<'_>) -> Result<()> {
+        match text_of(&option.path).as_str() {
+            "from" => self.from.push(option.value()?.parse::<LitStr>()?.value()),
+            "key" => self.key = Some(KeyPath::parse(option)?),
+            "name" => self.name = option.value()?.parse::<LitStr>()?.value(),
+            _ => return Err(option.error("expected `from`, `key` or `name`")),
+        }
+        Ok(())
+    }
+
+    fn describe(&self) -> TokenStream {
+        let Self { ident, name, from, key, description, takes_peer, ty } = self;
+        let key = optional(key.as_ref().map(|KeyPath { path, .. }| quote!(#path)));
+        let peer = takes_peer.then(|| quote!(__from,));
+        let ty = quote_spanned!(ty.span()=> ::quorate_guest::__private::ValueType::of::<#ty>());
+        quote!(::quorate_guest::__private::MessageHandler {
+            message: ::quorate_guest::__private::MessageType { name: #name, key: #key, ty: #ty },
+            from: &[#(#from),*],
+            description: #description,
+            run: |__cx, __from, mut __values| {
+                Self::#ident(__cx, #peer __values.take())?;
+                ::core::result::Result::Ok(())
+            },
+        })
+    }
+}
+
+pub(crate) fn optional(value: Option<TokenStream>) -> TokenStream {
+    match value {
+        Some(value) => quote!(::core::option::Option::Some(#value)),
+        None => quote!(::core::option::Option::None),
+    }
+}
+
+/// Returns the constant `Module::__MESSAGING`, if the module has a key, a message or an outbox.
+pub(crate) fn messaging(module: &Module) -> Option<TokenStream> {
+    let outboxes = module.hooks.iter().filter(|hook| hook.kind == "refused").map(|hook| {
+        let (outbox, call) = (&hook.subject, call(hook, &["__message", "__error"]));
+        quote!(::quorate_guest::__private::RefusalHandler {
+            message: #outbox.__message(),
+            run: |__cx, __values, __error| {
+                let __message = #outbox.__take(__values);
+                #call;
+                ::core::result::Result::Ok(())
+            },
+        })
+    });
+    let outboxes: Vec<_> = outboxes.collect();
+    let has_key = module.commands.iter().chain(&module.queries).any(|it| it.key.is_some());
+    if !has_key && outboxes.is_empty() && module.handlers.is_empty() {
+        return None;
+    }
+    let handlers = module.handlers.iter().map(Handler::describe);
+    let relay = module.relay.as_ref().map_or_else(|| "relay".to_owned(), LitStr::value);
+    Some(quote! {
+        const __MESSAGING: ::core::option::Option<::quorate_guest::__private::Messaging<Self>> =
+            ::core::option::Option::Some(::quorate_guest::__private::Messaging {
+                relay: #relay,
+                handlers: &[#(#handlers),*],
+                outboxes: &[#(#outboxes),*],
+            });
+    })
+}

@@ -1,0 +1,143 @@
+//! Messages between services and partitions (docs/internals/module-abi.md, "Messages").
+//!
+//! This file passes the reserved calls to the sender's side, [`pairs`], and to the receiver's side, [`inbox`].
+
+pub(crate) mod inbox;
+pub(crate) mod pairs;
+pub mod protocol;
+pub(crate) mod records;
+#[cfg(not(target_arch = "wasm32"))]
+pub mod relay;
+#[cfg(feature = "schema")]
+pub(crate) mod schema;
+
+use serde::de::DeserializeOwned;
+
+use self::pairs::Verdict;
+use self::protocol::{Command, OutboxStatus, Peer, Query};
+use crate::codec::{from_json, to_json};
+use crate::context::{Context, ReadContext};
+use crate::error::{Error, Result};
+use crate::functions::{ValueType, Values};
+use crate::module::Module;
+use crate::place;
+
+/// Maximum length of the error of a refusal, and of the reason of a stop, in bytes.
+const TEXT_BYTES_MAX: usize = 1024;
+
+/// The tables of a module that has keys, messages or outboxes. Other modules contain no code for these.
+#[derive(Debug)]
+pub struct Messaging<M: 'static> {
+    /// The name of the only authenticated client that may carry messages.
+    pub relay: &'static str,
+    /// The functions with `#[message]`.
+    pub handlers: &'static [MessageHandler<M>],
+    /// The functions with `#[refused]`, one for each outbox.
+    pub outboxes: &'static [RefusalHandler<M>],
+}
+
+/// A kind of message.
+#[derive(Debug)]
+pub struct MessageType {
+    /// The name of the message. For an outbox, the service and a slash come first.
+    pub name: &'static str,
+    /// The fields that lead to the key, with dots between them.
+    pub key: Option<&'static str>,
+    /// The type of the body.
+    pub ty: ValueType,
+}
+
+/// A function with `#[message]`.
+#[derive(Debug)]
+pub struct MessageHandler<M> {
+    /// The messages that the function takes.
+    pub message: MessageType,
+    /// The services that may send them.
+    pub from: &'static [&'static str],
+    /// The doc comment.
+    pub description: &'static str,
+    /// Calls the function.
+    pub run: fn(&mut Context<'_, M>, &Peer, Values) -> Result<()>,
+}
+
+/// A function with `#[refused]`.
+#[derive(Debug)]
+pub struct RefusalHandler<M> {
+    /// The messages of its outbox.
+    pub message: MessageType,
+    /// Calls the function.
+    pub run: fn(&mut Context<'_, M>, Values, Error) -> Result<()>,
+}
+
+/// Returns true if a command or query is one for this library.
+pub(crate) fn is_reserved<M: Module>(payload: &[u8]) -> bool {
+    let is_used = const { M::__MESSAGING.is_some() };
+    let name = || payload.trim_ascii_start().strip_prefix(b"{").map(<[u8]>::trim_ascii_start);
+    is_used && name().is_some_and(|name| name.starts_with(b"\"quorate."))
+}
+
+/// Returns true if a stored key is one of the library's own.
+pub(crate) fn is_own_key<M: Module>(key: &[u8]) -> bool {
+    let is_used = const { M::__MESSAGING.is_some() };
+    let names = ["place\0", "unused\0", "pairs\0", "queue\0", "inbox\0"];
+    let is_own = |rest: &[u8]| names.iter().any(|name| rest.starts_with(name.as_bytes()));
+    is_used && key.strip_prefix(b"quorate.").is_some_and(is_own)
+}
+
+/// Runs a reserved command.
+#[inline(never)]
+pub(crate) fn command<M: Module>(
+    cx: &mut Context<'_, M>,
+    module: &Messaging<M>,
+    payload: &[u8],
+) -> Result<Vec<u8>> {
+    let command = decode("command", payload)?;
+    if !matches!(command, Command::Place(_)) {
+        check_relay(cx, module.relay)?;
+    }
+    let pair = match command {
+        Command::Place(place) => return place::set(cx, &place).and_then(|()| to_json(&())),
+        Command::Deliver(batch) => return to_json(&inbox::deliver(cx, module.handlers, &batch)?),
+        Command::Route(route) => pairs::route(cx, &route),
+        Command::Acknowledge(report) => pairs::acknowledge(cx, module.outboxes, report),
+        Command::Skip(first) => pairs::give_up(cx, module.outboxes, &first, Verdict::Skip),
+        Command::Return(first) => pairs::give_up(cx, module.outboxes, &first, Verdict::Return),
+        Command::Resume(to) => pairs::resume(cx, &to),
+    };
+    to_json(&pair?)
+}
+
+/// Answers a reserved query.
+#[inline(never)]
+pub(crate) fn query(cx: &ReadContext<'_>, relay: &str, payload: &[u8]) -> Result<Vec<u8>> {
+    match decode("query", payload)? {
+        Query::Place(()) => to_json(&cx.place()?),
+        Query::Outbox(()) => to_json(&OutboxStatus { place: cx.place()?, pairs: pairs::all(cx)? }),
+        Query::Inbox(()) => to_json(&inbox::all(cx)?),
+        Query::Batch(query) => {
+            check_relay(cx, relay)?;
+            to_json(&pairs::batch(cx, &query)?)
+        }
+    }
+}
+
+#[inline(never)]
+fn decode<T: DeserializeOwned>(what: &str, payload: &[u8]) -> Result<T> {
+    from_json(payload).map_err(|malformed| Error::malformed_payload(what, &malformed))
+}
+
+fn check_relay(cx: &ReadContext<'_>, relay: &str) -> Result<()> {
+    if cx.caller().is_none_or(|client| client == relay) {
+        return Ok(());
+    }
+    Err(Error::reserved(Error::FORBIDDEN, format!("only the client {relay} may carry messages")))
+}
+
+fn shortened(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+    text
+}
+
+fn returned() -> Error {
+    Error::reserved(Error::RETURNED, "an operator has returned the message")
+}

@@ -1,0 +1,268 @@
+//! The reserved commands and queries, and their results (docs/internals/module-abi.md, "Messages").
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::place::Place;
+
+/// Stands for the sender's own service, whose name its code does not know.
+pub const OWN_SERVICE: &str = "self";
+/// The partition in which messages wait until the sender knows the count of their receiver.
+pub const UNROUTED: u32 = 0;
+/// Maximum number of messages in a batch.
+pub const BATCH_MESSAGES_MAX: u32 = 1000;
+
+/// A reserved command.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Command {
+    /// Stores the place. Returns `null`.
+    #[serde(rename = "quorate.place")]
+    Place(Place),
+    /// Returns the [`Pair`] of [`UNROUTED`].
+    #[serde(rename = "quorate.route")]
+    Route(Route),
+    /// Returns [`Delivered`].
+    #[serde(rename = "quorate.deliver")]
+    Deliver(Delivery),
+    /// Returns the [`Pair`].
+    #[serde(rename = "quorate.acknowledge")]
+    Acknowledge(Acknowledgement),
+    /// Drops waiting messages. Returns the [`Pair`].
+    #[serde(rename = "quorate.skip")]
+    Skip(GiveUp),
+    /// Lets waiting messages come back as refused. Returns the [`Pair`].
+    #[serde(rename = "quorate.return")]
+    Return(GiveUp),
+    /// Goes on after a restore, with the messages that wait. Returns the [`Pair`].
+    #[serde(rename = "quorate.resume")]
+    Resume(Peer),
+}
+
+/// A reserved query.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Query {
+    /// Returns the [`Place`], or `null`.
+    #[serde(rename = "quorate.place")]
+    Place(()),
+    /// Returns the [`OutboxStatus`].
+    #[serde(rename = "quorate.outbox")]
+    Outbox(()),
+    /// Returns the [`Receipt`] for each sender, without its refusals.
+    #[serde(rename = "quorate.inbox")]
+    Inbox(()),
+    /// Returns a [`Batch`].
+    #[serde(rename = "quorate.batch")]
+    Batch(BatchQuery),
+}
+
+/// The partition at the other end of a message.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Peer {
+    /// The name of its service, or `self` for the module's own.
+    pub service: String,
+    /// Its number, from 1.
+    pub partition: u32,
+}
+
+/// A point in the messages of a pair.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The number of the last message before this point.
+    pub number: u64,
+    /// The random mark of that message. A restored sender repeats numbers, but not marks.
+    pub mark: String,
+    /// The wrapping sum of the numbers of all refused messages. A restored receiver may refuse others.
+    pub refused: u32,
+}
+
+impl Position {
+    pub(super) fn advance(&mut self, mark: &str, is_refused: bool) {
+        self.number += 1;
+        mark.clone_into(&mut self.mark);
+        if is_refused {
+            self.refused = self.refused.wrapping_add(self.number as u32);
+        }
+    }
+}
+
+/// The sender's record of its messages to one partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pair {
+    /// The receiving service, or [`OWN_SERVICE`].
+    pub service: String,
+    /// The receiving partition, or [`UNROUTED`].
+    pub partition: u32,
+    /// In [`UNROUTED`], the number of partitions of the service once it is known. Otherwise 0.
+    pub count: u32,
+    /// The slot in which the first waiting message is stored.
+    pub first: u64,
+    /// The number of waiting messages.
+    pub waiting: u64,
+    /// When the oldest waiting message was sent, in microseconds since 1970. 0 if none waits.
+    pub since: u64,
+    /// The waiting messages follow this position.
+    pub done: Position,
+    /// The number of first waiting messages that an operator has skipped.
+    pub skip: u64,
+    /// The number of first waiting messages that an operator has returned.
+    #[serde(rename = "return")]
+    pub give_back: u64,
+    /// The reason why the pair does not go on.
+    pub stopped: Option<String>,
+    /// The position of the receiver, while it disagrees with the sender.
+    pub found: Option<Position>,
+}
+
+/// All pairs of a sender.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OutboxStatus {
+    /// The place of the sender.
+    pub place: Option<Place>,
+    /// Sorted by service and partition.
+    pub pairs: Vec<Pair>,
+}
+
+/// The receiver's record of one sender.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// The sending service, or [`OWN_SERVICE`].
+    pub service: String,
+    /// The sending partition.
+    pub partition: u32,
+    /// The receiver has taken all messages up to here.
+    pub last: Position,
+    /// The sender has seen the refusals up to this number, so the receiver has forgotten them.
+    pub settled: u64,
+    /// The refusals after `settled`.
+    pub refusals: Vec<Refusal>,
+}
+
+impl Receipt {
+    /// Returns how many messages after `after` the receiver has taken, unless the two sides disagree.
+    /// `mark_at` returns the mark of one of these messages, counted from 0.
+    pub(super) fn taken_after(
+        &self,
+        after: &Position,
+        mark_at: impl FnOnce(u64) -> Option<String>,
+    ) -> Option<u64> {
+        let taken = self.last.number.checked_sub(after.number)?;
+        let mark = taken.checked_sub(1).map_or_else(|| Some(after.mark.clone()), mark_at)?;
+        let later = self.refusals.iter().filter(|it| it.number > after.number);
+        let refused = later.fold(after.refused, |sum, it| sum.wrapping_add(it.number as u32));
+        (self.settled <= after.number && mark == self.last.mark && refused == self.last.refused)
+            .then_some(taken)
+    }
+}
+
+/// The error with which the receiver has answered a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    /// The number of the message.
+    pub number: u64,
+    /// The code of the error.
+    pub code: u32,
+    /// The payload of the error.
+    pub error: String,
+}
+
+/// A message on its way.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Message {
+    /// Selects the handler.
+    pub name: String,
+    /// See [`Position::mark`].
+    pub mark: String,
+    /// When it was sent, in microseconds since 1970.
+    pub time: u64,
+    /// The value that was sent.
+    pub body: Box<RawValue>,
+}
+
+/// Asks a sender for the first waiting messages of a pair.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BatchQuery {
+    /// As in [`Pair`].
+    pub service: String,
+    /// As in [`Pair`].
+    pub partition: u32,
+    /// Maximum number of messages.
+    pub limit: u32,
+}
+
+/// The first waiting messages of a pair.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Batch {
+    /// The place of the sender.
+    pub place: Option<Place>,
+    /// The pair.
+    pub pair: Pair,
+    /// The messages after [`Pair::done`].
+    pub messages: Vec<Message>,
+}
+
+/// Tells a sender the count of a receiver, and moves messages from [`UNROUTED`] to their pairs.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Route {
+    /// As in [`Pair`].
+    pub service: String,
+    /// The number of its partitions.
+    pub count: u32,
+    /// Maximum number of messages to move.
+    pub limit: u32,
+}
+
+/// A batch for its receiver.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Delivery {
+    /// The sender.
+    pub from: Peer,
+    /// The receiver.
+    pub to: Place,
+    /// [`Pair::done`].
+    pub after: Position,
+    /// [`Pair::skip`].
+    pub skip: u64,
+    /// [`Pair::give_back`].
+    #[serde(rename = "return")]
+    pub give_back: u64,
+    /// The messages after `after`.
+    pub messages: Vec<Message>,
+}
+
+/// The receiver's response to a [`Delivery`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Delivered {
+    /// Its record after the delivery.
+    pub receipt: Receipt,
+    /// The reason why it cannot take the next message.
+    pub stopped: Option<String>,
+}
+
+/// Tells a sender what became of a batch.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Acknowledgement {
+    /// As in [`Pair`].
+    pub service: String,
+    /// As in [`Pair`].
+    pub partition: u32,
+    /// [`Pair::done`] of the batch.
+    pub after: Position,
+    /// Maximum number of messages to remove.
+    pub limit: u32,
+    /// `None` if the round has failed.
+    pub receipt: Option<Receipt>,
+    /// The reason of the receiver, or of the relay.
+    pub stopped: Option<String>,
+}
+
+/// Names the first waiting messages of a pair.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct GiveUp {
+    /// As in [`Pair`].
+    pub service: String,
+    /// As in [`Pair`].
+    pub partition: u32,
+    /// The number of the last of them.
+    pub up_to: u64,
+}

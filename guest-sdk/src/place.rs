@@ -1,0 +1,202 @@
+//! The place of a cluster in its service, and the partition of a key (docs/internals/module-abi.md, "Partitions").
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::codec::to_json;
+use crate::context::{Context, ReadContext};
+use crate::error::{Error, Result};
+use crate::host::Order;
+use crate::messages::records;
+use crate::module::Module;
+
+/// Stored key of the [`Place`], whose value is JSON.
+pub const PLACE_KEY: &[u8] = b"quorate.place\0";
+/// Exists from the installation until the data depends on the number of partitions.
+const UNUSED_KEY: &[u8] = b"quorate.unused\0";
+/// Maximum number of partitions of a service.
+pub const PARTITIONS_MAX: u32 = 64;
+
+/// Says which partition of which service a cluster is.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Place {
+    /// The name of the service.
+    pub service: String,
+    /// The number of this partition, from 1.
+    pub partition: u32,
+    /// The number of partitions of the service.
+    pub count: u32,
+}
+
+impl Place {
+    /// Fails unless a cluster that has stored this place, or none, can act as `self`.
+    pub(crate) fn check(&self, stored: Option<&Self>) -> Result<(), String> {
+        match stored {
+            Some(stored) if stored != self => Err(format!("the cluster is {stored}, not {self}")),
+            None if self.count > 1 => Err(format!(
+                "the cluster has no place yet, so it is not {self}: deploy to the whole service"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Shows `bank 2 of 4`.
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} of {}", self.service, self.partition, self.count)
+    }
+}
+
+/// Returns the partition of a key, from 1 to `count`. Give an integer as its decimal digits.
+///
+/// This rule never changes, and is the same in all languages.
+///
+/// ```
+/// assert_eq!(quorate_guest::partition_of("alice", 4), 3);
+/// assert_eq!(quorate_guest::partition_of(&42.to_string(), 4), 2);
+/// ```
+///
+/// # Panics
+/// If `count` is 0.
+pub fn partition_of(key: &str, count: u32) -> u32 {
+    hash(key) % count + 1
+}
+
+/// FNV-1a, and then the finalizer of MurmurHash3, without which the low bits would be weak.
+pub(crate) fn hash(key: &str) -> u32 {
+    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    let hash = key.bytes().fold(0x811c_9dc5, step);
+    let hash = (hash ^ (hash >> 16)).wrapping_mul(0x85eb_ca6b);
+    let hash = (hash ^ (hash >> 13)).wrapping_mul(0xc2b2_ae35);
+    hash ^ (hash >> 16)
+}
+
+impl ReadContext<'_> {
+    /// Returns the place of this cluster. `None` during `init`, and in a service that was deployed as a single cluster.
+    ///
+    /// # Errors
+    /// [`Error::MALFORMED_STATE`].
+    pub fn place(&self) -> Result<Option<Place>> {
+        records::get(self, PLACE_KEY)
+    }
+
+    /// Returns true if a key, a string or an integer, belongs to this partition. Always true without partitions.
+    ///
+    /// # Errors
+    /// [`Error::MALFORMED_STATE`].
+    pub fn owns(&self, key: impl fmt::Display) -> Result<bool> {
+        Ok(check_key(self.place()?.as_ref(), &key.to_string()).is_ok())
+    }
+}
+
+/// Returns true if `name` can be that of a service or a message.
+pub(crate) const fn is_name(name: &[u8]) -> bool {
+    let mut rest = name;
+    while let [b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_', tail @ ..] = rest {
+        rest = tail;
+    }
+    rest.is_empty() && matches!(name.len(), 1..=64)
+}
+
+/// Returns the text of the key in `json`. `path` has the names of the fields that lead to it, with dots between them.
+pub(crate) fn key_in(mut json: &str, path: &str) -> Result<String> {
+    let no_key = || {
+        let field = if path.is_empty() { String::new() } else { format!(" `{path}`") };
+        Error::reserved(Error::NOT_ENCODABLE, format!("the key{field} is no string or integer"))
+    };
+    for name in path.split('.').filter(|name| !name.is_empty()) {
+        let fields: BTreeMap<String, &RawValue> =
+            serde_json::from_str(json).map_err(|_| no_key())?;
+        json = fields.get(name).copied().ok_or_else(no_key)?.get();
+    }
+    if json.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-') {
+        return Ok(json.to_owned());
+    }
+    serde_json::from_str(json).map_err(|_| no_key())
+}
+
+/// Fails if `key` belongs to another partition.
+pub(crate) fn check_key(place: Option<&Place>, key: &str) -> Result<()> {
+    let Some(place) = place else { return Ok(()) };
+    let (right, count) = (partition_of(key, place.count), place.count);
+    if right == place.partition {
+        return Ok(());
+    }
+    let text = format!("the key belongs to partition {right} of {count}, and this is {place}");
+    Err(Error::reserved(Error::WRONG_PARTITION, text))
+}
+
+/// Returns the place, for a write that depends on it. A cluster without one can then no longer become a partition.
+pub(crate) fn rely_on<M: Module>(cx: &mut Context<'_, M>) -> Result<Option<Place>> {
+    let place = cx.place()?;
+    if place.is_none() && cx.store().get(UNUSED_KEY)?.is_some() {
+        cx.store_mut().delete(UNUSED_KEY)?;
+    }
+    Ok(place)
+}
+
+pub(crate) fn mark_unused<M: Module>(cx: &mut Context<'_, M>) -> Result<()> {
+    cx.store_mut().put(UNUSED_KEY, b"true")
+}
+
+/// Runs the command `quorate.place`.
+pub(crate) fn set<M: Module>(cx: &mut Context<'_, M>, place: &Place) -> Result<()> {
+    let refuse = |text| Error::reserved(Error::WRONG_PLACE, text);
+    let Place { service, partition, count } = place;
+    if !is_name(service.as_bytes()) || !(1..=*count).contains(partition) || *count > PARTITIONS_MAX
+    {
+        return Err(refuse(format!(
+            "a place needs a name of a-z, 0-9, - and _, and one of at most {PARTITIONS_MAX} partitions"
+        )));
+    }
+    if let Some(stored) = cx.place()? {
+        return place.check(Some(&stored)).map_err(refuse);
+    }
+    let store = cx.store();
+    if *count > 1
+        && store.get(UNUSED_KEY)?.is_none()
+        && !store.scan(&[], &[], Order::Ascending, 1, 0)?.is_empty()
+    {
+        return Err(refuse(format!(
+            "the cluster cannot become {place}: it has data that may belong to other partitions"
+        )));
+    }
+    cx.store_mut().delete(UNUSED_KEY)?;
+    cx.store_mut().put(PLACE_KEY, &to_json(place)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_are_those_of_the_golden_cases() {
+        #[derive(Deserialize)]
+        struct Case {
+            key: String,
+            partitions: BTreeMap<u32, u32>,
+        }
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/partitions.json");
+        let cases: Vec<Case> = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
+        assert!(!cases.is_empty());
+        for Case { key, partitions } in cases {
+            for (count, partition) in partitions {
+                assert_eq!(partition_of(&key, count), partition, "{key:?} with {count}");
+            }
+        }
+    }
+
+    #[test]
+    fn key_is_a_string_or_an_integer() {
+        assert_eq!(key_in(r#""a\u00e9""#, ""), Ok("aé".to_owned()));
+        assert_eq!(key_in(r#"{"to":{"id":-12}}"#, "to.id"), Ok("-12".to_owned()));
+        for json in [r#"{"id":1.5}"#, r#"{"id":null}"#, r#"{"id":[1]}"#, "{}", "7"] {
+            assert_eq!(key_in(json, "id").map_err(|it| it.code()), Err(Error::NOT_ENCODABLE));
+        }
+    }
+}

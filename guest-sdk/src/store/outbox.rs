@@ -1,0 +1,146 @@
+//! Messages to another service or partition.
+
+use std::marker::PhantomData;
+
+use crate::codec::Json;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::functions::{Payload, ValueType, Values};
+use crate::messages::{MessageType, pairs};
+use crate::module::Module;
+use crate::place::{is_name, key_in};
+use crate::store::stored::Stored;
+use crate::store::{Collection, Name, handle};
+
+/// Maximum length of a message in JSON, in bytes.
+const MESSAGE_BYTES_MAX: usize = 128 << 10;
+
+/// The receiving partition of a waiting message, and its slot there.
+type Slot = (u8, u64);
+
+/// Sends messages of the type `T` to a service. It needs [`#[module]`](macro@crate::module), and a function with
+/// `#[refused]`.
+///
+/// A message is atomic with the operation that sends it. It takes effect exactly once, and after all earlier
+/// messages from this partition to the same one. If its handler returns an error, the message comes back.
+///
+/// ```
+/// # use quorate_guest::prelude::*;
+/// const CHARGES: Outbox<u64> = Outbox::new("billing/charge");
+/// const UNPAID: Item<u64> = Item::new("unpaid");
+///
+/// struct Orders;
+///
+/// #[module(name = "orders", collections(UNPAID))]
+/// impl Orders {
+///     #[command]
+///     fn buy(cx: &mut Context<Self>, cents: u64) -> Result<()> {
+///         CHARGES.send(cx, &cents)
+///     }
+///
+///     #[refused(CHARGES)]
+///     fn declined(cx: &mut Context<Self>, cents: u64, _why: Error) -> Result<()> {
+///         UNPAID.set(cx, &cents)
+///     }
+/// }
+///
+/// assert_eq!(quorate_sim::Sim::native::<Orders>().buy(250), Ok(()));
+/// ```
+pub struct Outbox<T> {
+    name: Name,
+    /// The length of the name of the service.
+    slash: usize,
+    key: Option<&'static str>,
+    capacity: u64,
+    message: PhantomData<fn() -> T>,
+}
+
+impl<T> Outbox<T> {
+    /// Creates a handle from the names of the receiving service and of its handler: `"billing/charge"`. The service
+    /// `self` is the module's own, whatever its name is.
+    ///
+    /// # Panics
+    /// Unless both names consist of `a-z`, `0-9`, `-` and `_`, with at most 64 bytes in all. In a `const`, this is a
+    /// compile-time error.
+    pub const fn new(name: &'static str) -> Self {
+        let (bytes, mut slash) = (name.as_bytes(), 0);
+        while slash < bytes.len() && bytes[slash] != b'/' {
+            slash += 1;
+        }
+        let is_valid = match bytes.split_at(slash) {
+            (service, [_, message @ ..]) => is_name(service) && is_name(message),
+            _ => false,
+        };
+        assert!(is_valid, "name the service and the message, like \"billing/charge\"");
+        Self { name: Name::new(name), slash, key: None, capacity: 100_000, message: PhantomData }
+    }
+
+    /// Names the field of the message's JSON that selects the receiving partition: `"account"`, `"order.id"`, or `""`
+    /// for the message itself. It is a string or an integer. Without a key, messages go to partition 1.
+    #[must_use]
+    pub const fn key(mut self, field: &'static str) -> Self {
+        self.key = Some(field);
+        self
+    }
+
+    /// Sets the number of messages that may wait for one partition, 100,000 by default.
+    #[must_use]
+    pub const fn capacity(mut self, messages: u64) -> Self {
+        self.capacity = messages;
+        self
+    }
+}
+
+impl<T: Payload> Outbox<T> {
+    /// Sends a message, if this operation succeeds.
+    ///
+    /// # Errors
+    /// [`Error::OUTBOX_FULL`]; [`Error::VALUE_TOO_LARGE`] if the message has more than 128 KiB in JSON;
+    /// [`Error::NOT_ENCODABLE`], also if it lacks its key.
+    ///
+    /// # Panics
+    /// If the module has no function with `#[refused]` for this outbox.
+    pub fn send<M: Module>(&self, cx: &mut Context<'_, M>, message: &T) -> Result<()> {
+        const { assert!(M::__MESSAGING.is_some(), "an `Outbox` needs a function with `#[refused]`") };
+        let name = self.name.0;
+        let outboxes = M::__MESSAGING.map_or(&[][..], |module| module.outboxes);
+        let is_listed = outboxes.iter().any(|it| it.message.name == name);
+        assert!(is_listed, "the outbox {name:?} needs a function with #[refused]");
+        let (body, _) = self.name.encode_value::<T, Json>(message)?;
+        if body.len() > MESSAGE_BYTES_MAX {
+            let text =
+                format!("a message of {} bytes, at most {MESSAGE_BYTES_MAX} are sent", body.len());
+            return Err(Error::reserved(Error::VALUE_TOO_LARGE, text));
+        }
+        let key = self.key.map(|path| key_in(&String::from_utf8_lossy(&body), path)).transpose();
+        let key = key.map_err(|error| self.name.unstorable(error))?;
+        let to = (&name[..self.slash], &name[self.slash + 1..]);
+        pairs::send(cx, to, key.as_deref(), &body, self.capacity)
+    }
+
+    #[doc(hidden)]
+    pub const fn __message(&self) -> MessageType {
+        MessageType { name: self.name.0, key: self.key, ty: ValueType::of::<T>() }
+    }
+
+    #[doc(hidden)]
+    pub fn __take(&self, mut values: Values) -> T {
+        values.take()
+    }
+}
+
+handle!(Outbox<T>, |this| this.name.0);
+
+impl<T: Payload, M: Module> Collection<M> for Outbox<T> {
+    fn name(&self) -> &'static str {
+        self.name.0
+    }
+
+    fn stored(&self) -> Vec<Stored> {
+        vec![Stored::new::<Slot, T, Json>(self.name.0, "outbox")]
+    }
+
+    fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
+        self.name.check_entry::<Slot, T, Json>(key, value)
+    }
+}
