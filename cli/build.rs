@@ -37,7 +37,7 @@ struct TemplateSource {
     methods: [&'static str; 2],
 }
 
-const TEMPLATES: [TemplateSource; 6] = [
+const TEMPLATES: [TemplateSource; 7] = [
     TemplateSource {
         name: "counter",
         directory: "built-in/counter",
@@ -76,6 +76,14 @@ const TEMPLATES: [TemplateSource; 6] = [
         description: "Accounts with transfers, holds, statements and payouts",
         json: [r#"{"open":{"account":"ann"}}"#, r#"{"balance":{"account":"ann"}}"#],
         module: "Ledger",
+        methods: [r#"open("bob")"#, r#"balance("bob")"#],
+    },
+    TemplateSource {
+        name: "partitioned",
+        directory: "templates/partitioned",
+        description: "Accounts in several partitions, with transfers between them",
+        json: [r#"{"open":{"account":"ann"}}"#, r#"{"balance":{"account":"ann"}}"#],
+        module: "Bank",
         methods: [r#"open("bob")"#, r#"balance("bob")"#],
     },
     TemplateSource {

@@ -11,7 +11,7 @@
 //! - `Sim::wasm` runs the WebAssembly module in the engine of a node. This needs the feature
 //!   `wasm`.
 //!
-//! [`native_and_wasm!`] creates a test for both ways.
+//! [`native_and_wasm!`] creates a test for both ways. [`Services`] connects several modules and partitions.
 //!
 //! Every simulation also checks that the module is deterministic and that its payloads are encoded
 //! correctly; see [`Checks`].
@@ -66,6 +66,7 @@ mod native;
 mod notes;
 mod recorder;
 pub mod script;
+mod services;
 mod sim;
 #[cfg(feature = "wasm")]
 mod wasm;
@@ -78,6 +79,7 @@ pub use compat::*;
 pub use divergence::Divergence;
 pub use failure::{Failure, ModuleError, Problem, StartError, Trapped};
 pub use machine::{Checks, End, FailedHook, Fuel, PayloadKind, Request, SimMachine, SimResult};
+pub use services::{Backup, Faults, Service, ServiceCaller, Services, StoppedPair};
 pub use sim::{Sim, Untyped, UpgradeFailed};
 
 pub use quorate_core::limits::Limits;

@@ -439,6 +439,11 @@ impl SimMachine {
         }
     }
 
+    /// Gives later operations other random numbers.
+    pub(crate) fn reseed(&mut self, seed: u64) {
+        self.seed = seed;
+    }
+
     fn entry_seed(&self, index: u64) -> [u8; 16] {
         let mixed = u128::from(self.seed) << 64 | u128::from(index);
         mixed.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835).to_le_bytes()

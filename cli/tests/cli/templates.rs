@@ -181,6 +181,12 @@ fn ledger_template_works() {
 
 #[test]
 #[ignore = "soak"]
+fn partitioned_template_works() {
+    check_template("partitioned");
+}
+
+#[test]
+#[ignore = "soak"]
 fn empty_template_works() {
     check_template("empty");
 }

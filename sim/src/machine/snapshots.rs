@@ -94,6 +94,17 @@ impl SimMachine {
         Ok(())
     }
 
+    /// Continues with an earlier snapshot of this simulation, at the current time.
+    pub(crate) fn go_back(&mut self, snapshot: &[u8]) -> Result<(), StartError> {
+        let restored =
+            restore(snapshot).map_err(|error| StartError::Snapshot(error.to_string()))?;
+        let now_us = self.now_us;
+        self.clients.clear();
+        self.restore(restored)?;
+        self.now_us = now_us;
+        Ok(())
+    }
+
     /// Returns a snapshot of the data, in the format of `quorate snapshot save`.
     ///
     /// # Errors

@@ -1,0 +1,389 @@
+//! Several services and their partitions in one simulation.
+
+mod relays;
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use quorate_guest::__private::PARTITIONS_MAX;
+use quorate_guest::__private::protocol::{Command, GiveUp, OutboxStatus, Query};
+use quorate_guest::__private::relay::{PairId, Request};
+use quorate_guest::{Caller, Module, Peer, Place, TypedCall, partition_of};
+use serde::de::DeserializeOwned;
+
+pub use self::relays::Faults;
+use self::relays::Relays;
+use crate::failure::Failure;
+use crate::machine::SimMachine;
+use crate::sim::{Sim, expect_sound};
+
+/// Services that send messages to each other. Each partition is a [`Sim`], native or WebAssembly.
+///
+/// Messages move only when the test says so: all of them with [`Services::deliver`], or some with [`Services::run`],
+/// which also loses, repeats and delays them. The relays run the code of `quorate relay`.
+///
+/// ```
+/// use quorate_guest::prelude::*;
+/// use quorate_sim::{Services, Sim};
+///
+/// const LIKES: Map<String, u64> = Map::new("likes");
+/// const SENT: Outbox<String> = Outbox::new("self/liked").key("");
+///
+/// struct Likes;
+///
+/// #[module(name = "likes", collections(LIKES))]
+/// impl Likes {
+///     #[command(key = fan)]
+///     fn like(cx: &mut Context<Self>, fan: String, star: String) -> Result<()> {
+///         if fan == star { Ok(()) } else { SENT.send(cx, &star) }
+///     }
+///
+///     #[message(from = "self", key = "")]
+///     fn liked(cx: &mut Context<Self>, star: String) -> Result<()> {
+///         LIKES.insert(cx, &star, &(Self::likes(cx, star.clone())? + 1))
+///     }
+///
+///     #[refused(SENT)]
+///     fn not_counted(_cx: &mut Context<Self>) -> Result<()> {
+///         Ok(())
+///     }
+///
+///     #[query(key = star)]
+///     fn likes(cx: &ReadContext, star: String) -> Result<u64> {
+///         Ok(LIKES.get(cx, &star)?.unwrap_or(0))
+///     }
+/// }
+///
+/// let mut services = Services::new(7);
+/// let likes = services.add("likes", 4, Sim::native::<Likes>);
+/// services.of(&likes).like("ann", "bob")?;
+/// services.run(20);
+/// services.deliver()?;
+/// assert_eq!(services.of(&likes).likes("bob")?, 1);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct Services {
+    clusters: Clusters,
+    relays: Relays,
+}
+
+/// Stands for a service of [`Services`] that runs the module `M`.
+#[derive(Debug)]
+pub struct Service<M> {
+    name: String,
+    count: u32,
+    module: PhantomData<fn() -> M>,
+}
+
+impl<M> Service<M> {
+    fn place(&self, partition: u32) -> Place {
+        Place { service: self.name.clone(), partition, count: self.count }
+    }
+}
+
+/// Calls the functions of a service, each in the partition of its key; see [`Services::of`].
+#[derive(Debug)]
+pub struct ServiceCaller<'a, M> {
+    services: &'a mut Services,
+    service: &'a Service<M>,
+}
+
+/// A pair of partitions whose messages do not go on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoppedPair {
+    /// The sender.
+    pub from: Place,
+    /// The receiver. Its partition is 0 if no relay has found the service yet.
+    pub to: Peer,
+    /// The number of the first waiting message.
+    pub next: u64,
+    /// The number of waiting messages.
+    pub waiting: u64,
+    /// The reason, as `quorate service list` shows it.
+    pub reason: String,
+}
+
+impl fmt::Display for StoppedPair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { from, to: Peer { service, partition }, reason, .. } = self;
+        write!(f, "the messages from {from} to {service} {partition} have stopped: {reason}")
+    }
+}
+
+impl std::error::Error for StoppedPair {}
+
+/// The data of a partition; see [`Services::back_up`].
+#[derive(Debug, Clone)]
+pub struct Backup {
+    place: Place,
+    snapshot: Vec<u8>,
+}
+
+impl Services {
+    /// Creates a simulation without services. `seed` decides the faults, and the random numbers of the modules.
+    pub fn new(seed: u64) -> Self {
+        Self { clusters: Clusters::default(), relays: Relays::new(seed) }
+    }
+
+    /// Adds a service. `start` starts each of its partitions, for example `Sim::native::<Bank>`.
+    ///
+    /// # Panics
+    /// If the name is taken, if `partitions` is not 1 to 64, or if the module cannot be partitioned.
+    #[track_caller]
+    pub fn add<M: 'static>(
+        &mut self,
+        name: &str,
+        partitions: u32,
+        mut start: impl FnMut() -> Sim<M>,
+    ) -> Service<M> {
+        assert!((1..=PARTITIONS_MAX).contains(&partitions), "a service has 1 to 64 partitions");
+        assert!(self.clusters.count_of(name) == 0, "there is a service {name} already");
+        let service = Service { name: name.to_owned(), count: partitions, module: PhantomData };
+        for place in (1..=partitions).map(|partition| service.place(partition)) {
+            let mut sim = start();
+            sim.machine().reseed(self.relays.random());
+            self.clusters.0.insert(place.clone(), Box::new(sim));
+            let request = Request::command(&place, &Command::Place(place.clone()));
+            if partitions > 1
+                && let Err(failure) = self.clusters.send(&request)
+            {
+                panic!("the module cannot become {place}. Does it have a key? {failure}");
+            }
+        }
+        self.relays.restart();
+        service
+    }
+
+    /// Returns a caller that routes by key: `services.of(&bank).deposit("ann", 5)`. It panics for a function without
+    /// a key, unless the service has one partition.
+    pub fn of<'a, M>(&'a mut self, service: &'a Service<M>) -> ServiceCaller<'a, M> {
+        ServiceCaller { services: self, service }
+    }
+
+    /// Returns a partition, counted from 1. [`partition_of`] finds that of a key.
+    ///
+    /// # Panics
+    /// If there is no such partition.
+    #[track_caller]
+    pub fn partition<M: 'static>(&mut self, service: &Service<M>, partition: u32) -> &mut Sim<M> {
+        let cluster: &mut dyn Any = self.clusters.get(&service.place(partition));
+        cluster.downcast_mut().expect("the service belongs to this simulation")
+    }
+
+    /// Replaces the module of all partitions: `services.upgrade(bank, |sim| sim.upgrade_to::<Next>(b"").unwrap())`.
+    ///
+    /// # Panics
+    /// If the service belongs to another simulation.
+    pub fn upgrade<M: 'static, N: 'static>(
+        &mut self,
+        service: Service<M>,
+        mut upgrade: impl FnMut(Sim<M>) -> Sim<N>,
+    ) -> Service<N> {
+        for place in (1..=service.count).map(|partition| service.place(partition)) {
+            let cluster = self.clusters.0.remove(&place);
+            let sim = cluster.and_then(|it| (it as Box<dyn Any>).downcast().ok());
+            let sim = upgrade(*sim.expect("the service belongs to this simulation"));
+            self.clusters.0.insert(place, Box::new(sim));
+        }
+        Service { name: service.name, count: service.count, module: PhantomData }
+    }
+
+    /// Advances the time of all partitions, as [`Sim::advance`] does.
+    #[track_caller]
+    pub fn advance(&mut self, duration: Duration) {
+        for cluster in self.clusters.0.values_mut() {
+            expect_sound(cluster.machine().advance(duration));
+        }
+    }
+
+    /// Changes how often [`Services::run`] goes wrong.
+    pub fn set_faults(&mut self, faults: Faults) {
+        self.relays.faults = faults;
+    }
+
+    /// Lets two relays send this many requests, in a random order and with [`Faults`]. A batch needs three requests.
+    pub fn run(&mut self, requests: u32) {
+        (0..requests).for_each(|_| self.relays.step(&mut self.clusters));
+    }
+
+    /// Carries all messages and refusals without faults, including those that they cause.
+    ///
+    /// # Errors
+    /// The first pair that is stopped in the end. All other pairs are empty then.
+    ///
+    /// # Panics
+    /// If the messages do not end.
+    #[track_caller]
+    pub fn deliver(&mut self) -> Result<(), Box<StoppedPair>> {
+        self.relays.finish(&mut self.clusters);
+        self.stopped().into_iter().next().map_or(Ok(()), |pair| Err(Box::new(pair)))
+    }
+
+    /// Returns the number of messages that their senders still keep.
+    pub fn waiting(&mut self) -> u64 {
+        self.clusters.outboxes().values().flat_map(|it| &it.pairs).map(|pair| pair.waiting).sum()
+    }
+
+    /// Returns all stopped pairs.
+    pub fn stopped(&mut self) -> Vec<StoppedPair> {
+        let mut stopped = Vec::new();
+        for (from, status) in self.clusters.outboxes() {
+            for pair in status.pairs {
+                let PairId { from, to } = PairId::new(&from, &pair);
+                let (next, waiting) = (pair.done.number + 1, pair.waiting);
+                stopped.extend(pair.stopped.map(|reason| StoppedPair {
+                    from,
+                    to,
+                    next,
+                    waiting,
+                    reason,
+                }));
+            }
+        }
+        stopped
+    }
+
+    /// Drops the first waiting message of a pair, as an operator does with `quorate.skip`.
+    ///
+    /// # Errors
+    /// If the pair is no longer stopped, or is empty.
+    pub fn skip_first(&mut self, pair: &StoppedPair) -> Result<(), Failure> {
+        self.operate(pair, &Command::Skip(first_of(pair)))
+    }
+
+    /// Lets the first waiting message of a pair come back as refused, as an operator does with `quorate.return`.
+    ///
+    /// # Errors
+    /// As [`Services::skip_first`].
+    pub fn return_first(&mut self, pair: &StoppedPair) -> Result<(), Failure> {
+        self.operate(pair, &Command::Return(first_of(pair)))
+    }
+
+    /// Lets a pair go on after a restore, as an operator does with `quorate.resume`.
+    ///
+    /// # Errors
+    /// If no restore has stopped the pair.
+    pub fn resume(&mut self, pair: &StoppedPair) -> Result<(), Failure> {
+        self.operate(pair, &Command::Resume(pair.to.clone()))
+    }
+
+    fn operate(&mut self, pair: &StoppedPair, command: &Command) -> Result<(), Failure> {
+        self.clusters.send(&Request::command(&pair.from, command)).map(drop)
+    }
+
+    /// Copies the data of a partition.
+    ///
+    /// # Panics
+    /// If there is no such partition.
+    #[track_caller]
+    pub fn back_up<M>(&mut self, service: &Service<M>, partition: u32) -> Backup {
+        let place = service.place(partition);
+        let snapshot = expect_sound(self.clusters.get(&place).machine().snapshot());
+        Backup { place, snapshot }
+    }
+
+    /// Takes a partition back to its backup. Time does not go back, and the other partitions stay as they are.
+    ///
+    /// # Panics
+    /// If the backup belongs to another simulation.
+    #[track_caller]
+    pub fn restore(&mut self, Backup { place, snapshot }: &Backup) {
+        let machine = self.clusters.get(place).machine();
+        if let Err(error) = machine.go_back(snapshot) {
+            panic!("{error}");
+        }
+        machine.reseed(self.relays.random());
+    }
+}
+
+fn first_of(pair: &StoppedPair) -> GiveUp {
+    GiveUp { service: pair.to.service.clone(), partition: pair.to.partition, up_to: pair.next }
+}
+
+impl<'a, M: Module> ServiceCaller<'a, M> {
+    #[track_caller]
+    fn partition<T: 'static>(self, call: &TypedCall<T>) -> &'a mut Sim<M> {
+        let partition = match (call.key(), self.service.count) {
+            (_, 1) => 1,
+            (Some(key), count) => partition_of(key, count),
+            (None, _) => panic!("this function has no key: call it with `Services::partition`"),
+        };
+        self.services.partition(self.service, partition)
+    }
+}
+
+impl<M: Module> Caller<M> for ServiceCaller<'_, M> {
+    type Response<T: Send + 'static> = Result<T, Failure>;
+    type Answer<T: Send + 'static> = Result<T, Failure>;
+
+    fn send_command<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
+        self.partition(&call).send_command(call)
+    }
+
+    fn send_query<T: Send + 'static>(self, call: TypedCall<T>) -> Result<T, Failure> {
+        self.partition(&call).send_query(call)
+    }
+}
+
+/// A [`Sim`] of any module.
+trait Cluster: Any + fmt::Debug {
+    fn machine(&mut self) -> &mut SimMachine;
+}
+
+impl<M: 'static> Cluster for Sim<M> {
+    fn machine(&mut self) -> &mut SimMachine {
+        Sim::machine(self)
+    }
+}
+
+/// The partitions of all services.
+#[derive(Debug, Default)]
+struct Clusters(BTreeMap<Place, Box<dyn Cluster>>);
+
+impl Clusters {
+    #[track_caller]
+    fn get(&mut self, place: &Place) -> &mut dyn Cluster {
+        let Some(cluster) = self.0.get_mut(place) else { panic!("there is no {place}") };
+        &mut **cluster
+    }
+
+    /// Returns 0 for an unknown service.
+    fn count_of(&self, service: &str) -> u32 {
+        self.0.keys().find(|place| place.service == service).map_or(0, |place| place.count)
+    }
+
+    fn send(&mut self, request: &Request) -> Result<Vec<u8>, Failure> {
+        let machine = self.get(&request.to).machine();
+        expect_sound(if request.is_query {
+            machine.query(None, &request.payload)
+        } else {
+            machine.command_without_session(&request.payload)
+        })
+    }
+
+    /// Returns `None` if the module has no messages.
+    fn ask<T: DeserializeOwned>(&mut self, place: &Place, query: &Query) -> Option<T> {
+        match self.send(&Request::query(place, query)) {
+            Ok(answer) => serde_json::from_slice(&answer).ok(),
+            Err(Failure::Error(_)) => None,
+            Err(failure) => panic!("{place} cannot answer {query:?}: {failure}"),
+        }
+    }
+
+    fn ask_all<T: DeserializeOwned>(&mut self, query: &Query) -> BTreeMap<Place, T> {
+        let places: Vec<_> = self.0.keys().cloned().collect();
+        places
+            .into_iter()
+            .filter_map(|it| self.ask(&it, query).map(|answer| (it, answer)))
+            .collect()
+    }
+
+    fn outboxes(&mut self) -> BTreeMap<Place, OutboxStatus> {
+        self.ask_all(&Query::Outbox(()))
+    }
+}
