@@ -17,18 +17,44 @@ use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
 use crate::terminal::output::log_to_stderr;
 
-/// Runs a command that talks to a cluster.
+/// Runs a command that talks to one cluster.
 pub(crate) fn online(command: impl Future<Output = Result>, options: &GlobalArgs) -> Result {
     log_to_stderr(options);
     block_on(command, options)
 }
 
-/// Runs a future that talks to a cluster, with the identity of the user.
+/// Runs a command that can talk to several partitions of the chosen service. Each may have another
+/// identity, so the command needs [`identity::scope`].
+pub(crate) fn online_with_partitions(
+    command: impl Future<Output = Result>,
+    options: &GlobalArgs,
+) -> Result {
+    log_to_stderr(options);
+    options.chosen_service()?;
+    identity::load(options)?;
+    run_to_end(command)
+}
+
+/// Runs a command that reads the file of services itself, and uses [`identity::scope`] for each cluster.
+pub(crate) fn online_with_all(
+    command: impl Future<Output = Result>,
+    options: &GlobalArgs,
+) -> Result {
+    log_to_stderr(options);
+    run_to_end(command)
+}
+
+/// Runs a future that talks to one cluster, with the identity of the user.
 pub(crate) fn block_on<T>(
     future: impl Future<Output = Result<T>>,
     options: &GlobalArgs,
 ) -> Result<T> {
+    options.check_one_cluster()?;
     identity::load(options)?;
+    run_to_end(future)
+}
+
+fn run_to_end<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

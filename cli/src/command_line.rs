@@ -4,14 +4,13 @@
 use std::ffi::OsString;
 
 use clap::builder::Resettable;
-use clap::parser::ValueSource;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::client::call::CallArgs;
 use crate::commands::{
     backup, call, cluster, completion, config, console, data, dev, doctor, explain, generate,
-    identity, limits, man_pages, module, new, probe, query, repair, serve, session, snapshot,
-    stream, version, work,
+    identity, limits, man_pages, module, new, probe, query, repair, serve, service, session,
+    snapshot, stream, version, work,
 };
 use crate::compat;
 use crate::options::GlobalArgs;
@@ -81,6 +80,9 @@ pub(crate) enum Command {
     /// Show the nodes of a cluster, and add, replace and remove them
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Show the services and their partitions
+    #[command(subcommand)]
+    Service(service::ServiceCommand),
     /// Generate the identities of nodes, operators and clients
     #[command(subcommand)]
     Identity(identity::IdentityCommand),
@@ -134,9 +136,12 @@ impl Cli {
     ) -> Result<Self, clap::Error> {
         let mut command = Self::command();
         // An empty variable counts as unset.
-        for (argument, variable) in
-            [("endpoints", "QUORATE_ENDPOINTS"), ("identity", "QUORATE_IDENTITY")]
-        {
+        for (argument, variable) in [
+            ("endpoints", "QUORATE_ENDPOINTS"),
+            ("identity", "QUORATE_IDENTITY"),
+            ("service", "QUORATE_SERVICE"),
+            ("services", "QUORATE_SERVICES"),
+        ] {
             if std::env::var_os(variable).is_some_and(|value| value.is_empty()) {
                 command = command.mut_arg(argument, |argument| argument.env(Resettable::Reset));
             }
@@ -150,8 +155,7 @@ impl Cli {
             }
         };
         let mut cli = Self::from_arg_matches(&matches)?;
-        cli.options.endpoints_given =
-            matches.value_source("endpoints") != Some(ValueSource::DefaultValue);
+        cli.options.choose_service(&matches);
         Ok(cli)
     }
 }

@@ -21,6 +21,7 @@ pub(crate) mod probe;
 pub(crate) mod query;
 pub(crate) mod repair;
 pub(crate) mod serve;
+pub(crate) mod service;
 pub(crate) mod session;
 pub(crate) mod snapshot;
 pub(crate) mod stream;

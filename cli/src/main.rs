@@ -15,6 +15,7 @@ mod module_crate;
 mod module_file;
 mod options;
 mod payload;
+mod services;
 mod snapshot_file;
 mod terminal;
 mod typescript;
@@ -64,6 +65,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Work(args) => online(work::run(args, options), options),
         Command::Session(command) => session::run(command, options),
         Command::Cluster(command) => cluster::run(command, options),
+        Command::Service(command) => service::run(command, options),
         Command::Identity(command) => identity::run(command, options),
         Command::Limits(command) => limits::run(command, options),
         Command::Data(command) => data::run(command, options),

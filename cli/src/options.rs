@@ -8,6 +8,8 @@ use clap::{ArgAction, Args, ValueEnum};
 use humantime_serde::re::humantime;
 use quorate_node::config::Endpoint;
 
+use crate::services::{Choice, PARTITIONS_MAX};
+
 /// Options of every command. Users may write them before or after the command.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
@@ -16,13 +18,27 @@ pub(crate) struct GlobalArgs {
     #[arg(long, global = true, env = "QUORATE_ENDPOINTS", value_name = "ENDPOINTS")]
     #[arg(value_delimiter = ',', default_value = "tcp://127.0.0.1:7400", hide_env_values = true)]
     pub(crate) endpoints: Vec<Endpoint>,
-    /// True if the endpoints come from the command line or the environment.
+    /// True if the endpoints come from the command line, the environment or a service.
     #[arg(skip)]
     pub(crate) endpoints_given: bool,
     /// Directory with your identity, for a secure cluster
     #[arg(long, global = true, env = "QUORATE_IDENTITY", value_name = "DIR")]
     #[arg(hide_env_values = true)]
     pub(crate) identity: Option<PathBuf>,
+    /// Service to work on, from the file of services
+    #[arg(long, global = true, env = "QUORATE_SERVICE", value_name = "NAME")]
+    #[arg(hide_env_values = true)]
+    pub(crate) service: Option<String>,
+    /// Partition of the service, from 1
+    #[arg(long, global = true, value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
+    pub(crate) partition: Option<u32>,
+    /// File of services [default: services.toml here, or else in ~/.config/quorate]
+    #[arg(long, global = true, env = "QUORATE_SERVICES", value_name = "FILE")]
+    #[arg(hide_env_values = true)]
+    pub(crate) services: Option<PathBuf>,
+    #[arg(skip)]
+    pub(crate) choice: Choice,
     /// Format of results and errors; JSON has ids and indexes as strings
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,

@@ -1,7 +1,7 @@
 //! The keys with which this process connects to nodes.
 
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_admin_api::{ErrorBody, ErrorCode};
@@ -20,8 +20,14 @@ const DAY_SECONDS: u64 = 24 * 3600;
 const WARNING_DAYS: u64 = 30;
 const RENEW_HINT: &str = "run `quorate identity renew`, and copy the new tls.crt";
 
-/// A process runs one command, and so has one identity at most.
-static IDENTITY: OnceLock<Identity> = OnceLock::new();
+/// The identity of the command, outside of [`scope`].
+static IDENTITY: OnceLock<&Identity> = OnceLock::new();
+/// Each directory is read once.
+static LOADED: Mutex<Vec<&Identity>> = Mutex::new(Vec::new());
+
+tokio::task_local! {
+    static SCOPED: Option<&'static Identity>;
+}
 
 pub(crate) struct Identity {
     pub(crate) folder: PathBuf,
@@ -32,7 +38,26 @@ pub(crate) struct Identity {
 
 /// Reads the folder that `--identity` names. Without it, all connections are plain.
 pub(crate) fn load(options: &GlobalArgs) -> Result<()> {
-    let Some(folder) = &options.identity else { return Ok(()) };
+    if let Some(folder) = &options.identity {
+        let _ = IDENTITY.set(read(folder)?);
+    }
+    Ok(())
+}
+
+/// Makes `future` connect with the identity of `options`, for a command that talks to several clusters.
+/// Tasks that the future spawns do not inherit the identity, but clients that it builds keep it.
+pub(crate) fn scope<F: Future>(
+    options: &GlobalArgs,
+    future: F,
+) -> Result<impl Future<Output = F::Output> + use<F>> {
+    Ok(SCOPED.scope(options.identity.as_deref().map(read).transpose()?, future))
+}
+
+fn read(folder: &Path) -> Result<&'static Identity> {
+    let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(identity) = loaded.iter().copied().find(|identity| identity.folder == folder) {
+        return Ok(identity);
+    }
     let transport = CurveTransport::from_folder(folder).map_err(|error| {
         CliError::input(error.to_string())
             .hint("--identity, or QUORATE_IDENTITY, names a directory from `quorate identity`")
@@ -46,8 +71,9 @@ pub(crate) fn load(options: &GlobalArgs) -> Result<()> {
     if let Some(days @ 1..=WARNING_DAYS) = days_left {
         tracing::warn!("your certificate expires in {days} days: {RENEW_HINT}");
     }
-    let _ = IDENTITY.set(Identity { folder: folder.clone(), transport, tls });
-    Ok(())
+    let identity = &*Box::leak(Box::new(Identity { folder: folder.to_owned(), transport, tls }));
+    loaded.push(identity);
+    Ok(identity)
 }
 
 /// Returns the seconds until a certificate expires, or 0 if it has expired.
@@ -80,9 +106,9 @@ pub(crate) fn read_tls(folder: &Path) -> Result<Tls> {
         .map_err(|error| CliError::input(error.to_string()).hint(error.hint))
 }
 
-/// Returns the identity of this process, or `None` for plain connections.
+/// Returns the identity of this scope or process, or `None` for plain connections.
 pub(crate) fn get() -> Option<&'static Identity> {
-    IDENTITY.get()
+    SCOPED.try_with(|scoped| *scoped).unwrap_or_else(|_| IDENTITY.get().copied())
 }
 
 /// Returns the builder of a client with the identity of this process.

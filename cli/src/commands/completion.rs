@@ -101,6 +101,8 @@ fn ask_cluster(
         Command::Query(args) => (CallKind::Query, &args.call.payload),
         _ => return None,
     };
+    // All partitions have the same module.
+    let options = options.clusters().ok()?.into_iter().next()?;
     let schema = async {
         let deadline = Instant::now() + ANSWER_TIME_MAX;
         active_schema(&discover_members(&options, deadline).await?, deadline).await

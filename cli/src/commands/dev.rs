@@ -214,7 +214,7 @@ async fn serve(
         }
     }
     let endpoints = cluster.nodes().map(|node| node.client_address().into()).collect();
-    let options = &GlobalArgs { endpoints, identity: operator, ..options.clone() };
+    let options = &options.for_cluster(endpoints, operator);
     identity::load(options)?;
     let (history, input) = (History::open(data)?, &Input::open());
     let (files, mut worker) = (&WorkerFiles::default(), Worker::new(args, options));

@@ -83,6 +83,7 @@ slugs! {
     OutcomeUnknown = "outcome-unknown",
     RecoveryRefused = "recovery-refused",
     ScriptFailed = "script-failed",
+    ServicesInvalid = "services-invalid",
     SessionEnded = "session-ended",
     SessionRefused = "session-refused",
     SkipRefused = "skip-refused",

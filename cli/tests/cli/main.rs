@@ -14,4 +14,5 @@ mod lines;
 mod messages;
 mod modules;
 mod s3;
+mod services;
 mod templates;

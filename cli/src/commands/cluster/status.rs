@@ -149,6 +149,20 @@ impl ClusterReport {
         self.nodes.iter().map(|node| node.member.clone()).collect()
     }
 
+    /// Returns no problem if the cluster is healthy.
+    pub(crate) fn problems(&self) -> &[String] {
+        &self.problems
+    }
+
+    /// Returns the status of the node that has applied the most, if any node has answered.
+    pub(crate) fn newest_status(&self) -> Option<&Status> {
+        let statuses = self.nodes.iter().filter_map(|node| match &node.status {
+            NodeStatus::Answered(status) => Some(&**status),
+            NodeStatus::Silent { .. } => None,
+        });
+        statuses.max_by_key(|status| status.applied_index)
+    }
+
     fn text(&self) -> String {
         let header = [
             "NODE",

@@ -1,0 +1,80 @@
+//! Chooses clusters from a file of services, and runs several with `quorate dev`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use quorate_tests::{free_ports, succeed};
+use serde_json::Value;
+
+use crate::dev;
+
+const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+
+/// Returns a command line that runs in `directory`, which is also the user's configuration directory.
+fn quorate(directory: &Path, line: &str) -> Command {
+    let mut command = Command::new(QUORATE);
+    command.current_dir(directory).env("XDG_CONFIG_HOME", directory);
+    command.args(line.split_whitespace()).args(["--timeout", "30s"]);
+    command
+}
+
+/// Returns the exit code and standard error.
+fn failure(command: &mut Command) -> (Option<i32>, String) {
+    let output = command.output().unwrap();
+    (output.status.code(), String::from_utf8(output.stderr).unwrap())
+}
+
+#[test]
+fn each_name_reaches_its_cluster_with_its_identity() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    let data = home.join("data");
+    let flags = ["--secure", "--data-dir", data.to_str().unwrap()];
+    let (secure, plain) = (dev::start_with(Command::new(QUORATE), 1, &flags), dev::start(1));
+    let text = format!(
+        "[services.plain]\nendpoints = [{:?}]\n\
+         [services.secure]\nendpoints = [{:?}]\nidentity = '../data/keys/admin'\n",
+        plain.endpoint, secure.endpoint
+    );
+    let file = home.join("quorate/services.toml");
+    fs::create_dir(home.join("quorate")).unwrap();
+    fs::write(&file, &text).unwrap();
+
+    succeed(&mut quorate(home, "--service plain call set key=a value=plain"));
+    succeed(quorate(home, "call set key=a value=secure").env("QUORATE_SERVICE", "secure"));
+    let get = |flags: &str| quorate(home, &format!("query get key=a {flags}"));
+    let value = succeed(get("--service secure").env("QUORATE_ENDPOINTS", &plain.endpoint));
+    assert!(value.contains("secure"), "{value}");
+    let endpoints = format!("--endpoints {}", plain.endpoint);
+    let value = succeed(get(&endpoints).env("QUORATE_SERVICE", "secure"));
+    assert!(value.contains("plain"), "{value}");
+    let both = [("QUORATE_SERVICE", "secure"), ("QUORATE_ENDPOINTS", &plain.endpoint)];
+    let (code, error) = failure(get("").envs(both));
+    assert!(code == Some(2) && error.contains("both a service and endpoints"), "{error}");
+    succeed(quorate(home, "version").env("QUORATE_SERVICE", "nobody"));
+
+    let list = succeed(&mut quorate(home, "service list"));
+    assert_eq!(list.matches("healthy").count(), 2, "{list}");
+
+    let absent = format!("[services.absent]\nendpoints = ['tcp://127.0.0.1:{}']\n", free_ports());
+    fs::write(&file, text + &absent).unwrap();
+    let output = quorate(home, "service list -o json").output().unwrap();
+    let list: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let health = [0, 1, 2].map(|at| list["clusters"][at]["health"].as_str().unwrap());
+    assert_eq!((output.status.code(), health), (Some(5), ["unknown", "healthy", "healthy"]));
+}
+
+#[test]
+fn two_addresses_of_one_cluster_are_not_two_partitions() {
+    let (directory, dev) = (tempfile::tempdir().unwrap(), dev::start(3));
+    let partition =
+        |port| format!("[[services.bank.partitions]]\nendpoints = ['tcp://127.0.0.1:{port}']\n");
+    let text = partition(dev.port) + &partition(dev.port + 1);
+    fs::write(directory.path().join("services.toml"), text).unwrap();
+    let (code, error) = failure(&mut quorate(directory.path(), "service list"));
+    assert!(code == Some(5) && error.contains("the same cluster as bank 2 of 2"), "{error}");
+    let (code, error) = failure(&mut quorate(directory.path(), "--service bank module list"));
+    assert!(code == Some(2) && error.contains("--partition N"), "{error}");
+    succeed(&mut quorate(directory.path(), "--service bank --partition 2 module list"));
+}
