@@ -111,6 +111,9 @@ impl Origin {
             Operation::MigrationStep { number } => {
                 (None, (Cause::Deployment, format!("step {number} of a migration")))
             }
+            Operation::ChangeAccess(_) => {
+                (None, (Cause::Other, "a change of the list of clients".to_owned()))
+            }
             _ => (None, (Cause::Other, "an operation of the cluster".to_owned())),
         };
         let user = match operation {

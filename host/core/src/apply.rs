@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use quorate_protocol::SessionId;
 
+use crate::access::{AccessChange, AccessList};
 use crate::codec::RecordWriter;
 use crate::context::OperationId;
 use crate::entry::{Entry, Operation};
@@ -347,6 +348,7 @@ impl<'a> EntryExecutor<'a> {
             Operation::GenesisMark { genesis } => self.complete_genesis(*genesis),
             Operation::RemoveModule { hash } => self.remove_module(*hash),
             Operation::SetMembershipPlan(plan) => self.set_membership_plan(plan),
+            Operation::ChangeAccess(change) => self.change_access(change),
             Operation::RefuseGrowth => {
                 self.refuses_growth = true;
                 Ok(OperationResult::Done)
@@ -419,6 +421,13 @@ impl<'a> EntryExecutor<'a> {
             return Err(Refusal::Superseded.into());
         }
         self.records.put(keys::MEMBERSHIP_PLAN.to_vec(), plan);
+        Ok(OperationResult::Done)
+    }
+
+    fn change_access(&mut self, change: &AccessChange) -> Result<OperationResult, EarlyExit> {
+        let present: AccessList = self.records.read(keys::ACCESS_LIST)?.unwrap_or_default();
+        let changed = present.after(change).ok_or(Refusal::Superseded)?;
+        self.records.put(keys::ACCESS_LIST.to_vec(), &changed);
         Ok(OperationResult::Done)
     }
 

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use quorate_protocol::v2::{KeyLifetime, SequencePosition};
 use quorate_protocol::{CreationKey, Generation, RequestId, SessionId};
 
+use crate::access::AccessChange;
 use crate::codec::{DecodeError, Record, RecordReader, RecordWriter, enum_records, struct_records};
 use crate::limits::Limits;
 use crate::module::ModuleHash;
@@ -109,6 +110,8 @@ pub enum Operation {
     RemoveModule { hash: ModuleHash },
     /// Replaces the membership plan. Its version must be greater by one than that of the present plan.
     SetMembershipPlan(MembershipPlan),
+    /// Adds keys to the list of clients, and revokes others.
+    ChangeAccess(AccessChange),
     /// Refuses later commands of this entry if they would make the module's data larger. The leader
     /// puts this first while the disks are nearly full.
     RefuseGrowth,
@@ -252,6 +255,7 @@ impl Operation {
             | Self::RemoveModule { .. } => 1,
             Self::SetMembershipPlan(_) | Self::RefuseGrowth => 2,
             _ if self.position().is_some() => 7,
+            Self::ChangeAccess(_) => crate::levels::ACCESS,
             Self::KeyedCommand { .. } => 3,
             Self::ExpireKeys { .. } => 4,
             Self::UserCommand { .. } => 6,
@@ -299,6 +303,7 @@ impl Operation {
                 }
                 Self::ConsistencyCheck { start, end } => start.len() + end.len(),
                 Self::SetMembershipPlan(plan) => plan.members.len() * PLANNED_MEMBER_BYTES,
+                Self::ChangeAccess(change) => change.to_bytes().len(),
                 _ => 0,
             }
     }
@@ -385,6 +390,7 @@ operation_records! {
     22 RefuseGrowth
     23 ExpireKeys { minutes }
     24 UserCommand { header, user, payload }
+    26 ChangeAccess(change)
 }
 
 struct_records! {

@@ -11,6 +11,7 @@
 //! 0c                                 end of the range of the last consistency check
 //! 0d                                 membership plan
 //! 0e                                 effects of the current migration, while the data is prepared
+//! 0f                                 list of clients
 //! 10 session[16]                     session profile: options from the creation of a session
 //! 11 session[16]                     session progress: generation, request ids, counters
 //! 12 session[16] request u64         cached response, until the core level is 3
@@ -61,6 +62,8 @@ pub const CONSISTENCY_CHECK_END: &[u8] = &[0x0c];
 pub const MEMBERSHIP_PLAN: &[u8] = &[0x0d];
 /// Absent if there are no effects.
 pub const MIGRATION_EFFECTS: &[u8] = &[0x0e];
+/// Absent until the list changes for the first time.
+pub const ACCESS_LIST: &[u8] = &[0x0f];
 
 const PROFILE: u8 = 0x10;
 const PROGRESS: u8 = 0x11;

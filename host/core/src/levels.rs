@@ -13,6 +13,7 @@
 //! | 5 | a new module prepares the data, and learns of the existing sessions; see [`PREPARATION`] |
 //! | 6 | commands of users; see [`USERS`] |
 //! | 7 | sequences of commands, and idempotency keys that are filed by the minute; see [`SEQUENCES`] |
+//! | | the list of clients; see [`ACCESS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -44,6 +45,9 @@ pub const PREPARATION: u32 = 5;
 
 /// Level that adds the operation `UserCommand`. Nodes also forward the queries of users only at this level.
 pub const USERS: u32 = 6;
+
+/// Level that adds the operation `ChangeAccess`.
+pub const ACCESS: u32 = 7;
 
 /// Level that adds these rules for commands without a session:
 ///

@@ -7,6 +7,7 @@
 //!
 //! This crate is internal: its API may change in any release, except what `quorate-sim` exports.
 
+pub mod access;
 pub mod apply;
 pub mod codec;
 pub mod context;

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use quorate_protocol::{Generation, RequestId, SessionId};
 
+use crate::access::AccessList;
 use crate::apply::activation;
+use crate::codec::RecordReader;
 use crate::limits::Limits;
 use crate::module::{Manifest, ModuleHash, Modules};
 use crate::module_input::{CallHeader, tag};
@@ -33,6 +35,16 @@ pub fn levels(state: &dyn StateView) -> Result<FeatureLevels, Fault> {
 /// Returns the membership plan. `None` until a leader has written it.
 pub fn membership_plan(state: &dyn StateView) -> Result<Option<MembershipPlan>, Fault> {
     read(state, keys::MEMBERSHIP_PLAN)
+}
+
+pub fn access_list(state: &dyn StateView) -> Result<AccessList, Fault> {
+    Ok(read(state, keys::ACCESS_LIST)?.unwrap_or_default())
+}
+
+/// Returns the version of the [`access_list`], without decoding its keys.
+pub fn access_version(state: &dyn StateView) -> Result<u64, Fault> {
+    let Some(list) = state.get(keys::ACCESS_LIST)? else { return Ok(0) };
+    RecordReader::new(&list).u64().map_err(|error| records::undecodable(keys::ACCESS_LIST, &error))
 }
 
 /// Returns the newest levels that this node supports.

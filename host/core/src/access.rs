@@ -1,0 +1,136 @@
+//! The replicated list of clients and operators. `core` only stores it: nodes check rights before the log.
+
+use crate::codec::{DecodeError, Record, RecordReader, RecordWriter, enum_records, struct_records};
+
+/// The keys that the cluster admits, and those that it has revoked.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AccessList {
+    /// Grows by one with each change. 0 before the first.
+    pub version: u64,
+    /// Public key of the cluster at the last change. It tells a restore whether the data goes to another cluster.
+    pub cluster_key: [u8; 32],
+    /// Oldest first.
+    pub keys: Vec<ClientKey>,
+    /// Oldest first.
+    pub revoked: Vec<RevokedKey>,
+}
+
+/// A public key of a client or an operator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClientKey {
+    pub name: String,
+    pub key: [u8; 32],
+    pub rights: Rights,
+    /// The operator who added the key. Empty for a line of the file `clients`.
+    pub added_by: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RevokedKey {
+    pub name: String,
+    pub key: [u8; 32],
+}
+
+/// The rights of a key. The last four come from a line of the file `clients`, which does not say whether its
+/// name also has the certificate of an operator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rights {
+    Client,
+    QueryOnly,
+    Operator,
+    Viewer,
+    Backup,
+    FileCommandQuery,
+    FileCommand,
+    FileQuery,
+    FileBackup,
+}
+
+/// A change of the [`AccessList`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AccessChange {
+    /// Version of the list for which the change was made. With another version, nothing happens.
+    pub replaces: u64,
+    pub cluster_key: [u8; 32],
+    pub add: Vec<ClientKey>,
+    /// May have keys that are only in the file `clients`.
+    pub revoke: Vec<RevokedKey>,
+}
+
+impl AccessList {
+    /// Returns the list after a change, or `None` if the change was made for another version.
+    pub fn after(mut self, change: &AccessChange) -> Option<Self> {
+        if change.replaces != self.version {
+            return None;
+        }
+        self.version += 1;
+        self.cluster_key = change.cluster_key;
+        self.keys.extend_from_slice(&change.add);
+        self.keys.retain(|listed| change.revoke.iter().all(|revoked| revoked.key != listed.key));
+        self.revoked.extend_from_slice(&change.revoke);
+        Some(self)
+    }
+}
+
+impl Rights {
+    const NAMES: [(Self, &str); 9] = [
+        (Self::Client, "client"),
+        (Self::QueryOnly, "query-only"),
+        (Self::Operator, "operator"),
+        (Self::Viewer, "viewer"),
+        (Self::Backup, "backup"),
+        (Self::FileCommandQuery, "command,query"),
+        (Self::FileCommand, "command"),
+        (Self::FileQuery, "query"),
+        (Self::FileBackup, "backup-only"),
+    ];
+
+    /// Returns the name in the admin API and in the CLI.
+    pub fn name(self) -> &'static str {
+        Self::NAMES.iter().find(|(rights, _)| *rights == self).map_or("", |(_, name)| name)
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::NAMES.iter().find(|(_, other)| *other == name).map(|(rights, _)| *rights)
+    }
+
+    pub fn may_command(self) -> bool {
+        matches!(self, Self::Client | Self::Operator | Self::FileCommandQuery | Self::FileCommand)
+    }
+
+    pub fn may_query(self) -> bool {
+        !matches!(self, Self::Backup | Self::FileCommand | Self::FileBackup)
+    }
+}
+
+/// Implements [`Record`] for lists: a u32 count, and the items.
+macro_rules! list_records {
+    ($($type:ident)*) => {$(
+        impl Record for Vec<$type> {
+            fn encode(&self, out: &mut RecordWriter) {
+                out.u32(u32::try_from(self.len()).expect("the list of clients is limited"));
+                self.iter().for_each(|item| item.encode(out));
+            }
+
+            fn decode(input: &mut RecordReader<'_>) -> Result<Self, DecodeError> {
+                let count = input.u32()?;
+                (0..count).map(|_| $type::decode(input)).collect()
+            }
+        }
+    )*};
+}
+list_records! { ClientKey RevokedKey }
+
+struct_records! {
+    AccessList { version, cluster_key, keys, revoked }
+    AccessChange { replaces, cluster_key, add, revoke }
+    ClientKey { name, key, rights, added_by }
+    RevokedKey { name, key }
+}
+
+enum_records! {
+    Rights, "rights of a key" {
+        Client = 1, QueryOnly = 2, Operator = 3, Viewer = 4, Backup = 5,
+        FileCommandQuery = 6, FileCommand = 7, FileQuery = 8, FileBackup = 9,
+    }
+}

@@ -1,0 +1,60 @@
+//! The replicated list of clients.
+
+use quorate_core::access::{AccessChange, AccessList, ClientKey, RevokedKey, Rights};
+use quorate_core::entry::Operation;
+use quorate_core::records::Record as _;
+use quorate_core::result::{OperationResult, Refusal};
+use quorate_core::{levels, query};
+
+use crate::support::*;
+
+fn key(name: &str, byte: u8) -> ClientKey {
+    let (name, added_by) = (name.to_owned(), "op".to_owned());
+    ClientKey { name, key: [byte; 32], rights: Rights::QueryOnly, added_by }
+}
+
+fn revoked(name: &str, byte: u8) -> RevokedKey {
+    RevokedKey { name: name.to_owned(), key: [byte; 32] }
+}
+
+#[test]
+fn change_applies_only_to_the_version_that_it_was_made_for() {
+    let mut machine = Machine::new();
+    let mut apply = |replaces, add, revoke| {
+        let change = AccessChange { replaces, cluster_key: [9; 32], add, revoke };
+        let result = machine.one(Operation::ChangeAccess(change));
+        let list = query::access_list(&*machine.state).unwrap();
+        assert_eq!(query::access_version(&*machine.state).unwrap(), list.version);
+        (result, list)
+    };
+    let superseded = OperationResult::Refused(Refusal::Superseded);
+    assert_eq!(apply(1, vec![key("a", 1)], vec![]), (superseded.clone(), AccessList::default()));
+    let (result, first) = apply(0, vec![key("a", 1), key("b", 2)], vec![]);
+    assert_eq!((result, first.version, first.keys.len()), (OperationResult::Done, 1, 2));
+    assert_eq!(apply(0, vec![key("c", 3)], vec![]), (superseded, first));
+
+    let revoke = vec![revoked("a", 1), revoked("of-the-file", 7)];
+    let keys = vec![key("b", 2), key("a", 3)];
+    let second = AccessList { version: 2, cluster_key: [9; 32], keys, revoked: revoke.clone() };
+    assert_eq!(apply(1, vec![key("a", 3)], revoke), (OperationResult::Done, second));
+}
+
+#[test]
+fn encodings_never_change() {
+    let (add, revoke) = (vec![key("a", 1)], vec![revoked("b", 2)]);
+    let change = AccessChange { replaces: 0, cluster_key: [9; 32], add, revoke };
+    #[rustfmt::skip]
+    let fields = [
+        &[9; 32][..],
+        b"\0\0\0\x01", b"\0\0\0\x01a", &[1; 32], b"\x02", b"\0\0\0\x02op",
+        b"\0\0\0\x01", b"\0\0\0\x01b", &[2; 32],
+    ].concat();
+    let list = AccessList::default().after(&change).unwrap();
+    assert_eq!(list.to_bytes(), [&1_u64.to_be_bytes()[..], &fields].concat());
+    let operation = Operation::ChangeAccess(change);
+    let bytes = [&[26][..], &[0; 8], &fields].concat();
+    assert_eq!(operation.to_bytes(), bytes);
+    assert!(bytes.len() <= operation.bytes_bound());
+    assert_eq!(operation.level(), levels::ACCESS);
+    assert_eq!(Operation::from_bytes(&bytes), Ok(operation));
+}
