@@ -66,6 +66,8 @@ macro_rules! codes {
 
 codes! {
     refusals {
+        AccessRefused = "access-refused",
+        AccessSuperseded = "access-superseded",
         Behind = "behind",
         Busy = "busy",
         CannotLead = "cannot-lead",
@@ -90,6 +92,7 @@ codes! {
         NoSchema = "no-schema",
         NoSession = "no-session",
         NodeBehind = "node-behind",
+        NodeTooOld = "node-too-old",
         NodeUnknown = "node-unknown",
         NotAllowed = "not-allowed",
         NotAppliedYet = "not-applied-yet",

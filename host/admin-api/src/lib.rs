@@ -7,6 +7,7 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+mod access;
 mod backup;
 pub mod compat;
 pub mod data;
@@ -24,6 +25,7 @@ mod text;
 
 use std::fmt;
 
+pub use access::*;
 pub use backup::*;
 pub use dry_run::*;
 pub use entries::*;

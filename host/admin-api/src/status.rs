@@ -48,9 +48,15 @@ pub struct Status {
     /// The commit from which the binary was built.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit: Option<String>,
-    /// Hash of the list of clients and operators. Absent without an identity.
+    /// Hash of the file `clients`. Absent without an identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clients_hash: Option<String>,
+    /// Version of the replicated list of clients that the node follows, and has on disk. Absent if it follows none.
+    #[serde(default, with = "text::option", skip_serializing_if = "Option::is_none")]
+    pub access_version: Option<u64>,
+    /// The node ignores the replicated list of clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub file_only: bool,
     /// A warning that the identity files on disk cannot be loaded, so that the next start would fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<String>,

@@ -41,6 +41,9 @@ const STALE_QUERIES_MAX: usize = 8;
 /// request is refused.
 pub type Clients = Arc<dyn Fn(Option<&str>) -> Result<Option<Caller>, &'static str> + Send + Sync>;
 
+/// The error of [`Clients`] while the node starts or joins. The sender may try again.
+pub const CLIENTS_UNKNOWN: &str = "this node does not have the list of clients yet; try again";
+
 /// Settings of the API.
 pub struct ApiOptions {
     pub address: SocketAddr,
@@ -50,6 +53,8 @@ pub struct ApiOptions {
     /// stands for all its ports.
     pub origins: Vec<String>,
     pub clients: Clients,
+    /// Changes after `clients` has. Streams then check that their readers still have their rights.
+    pub clients_changed: watch::Receiver<()>,
     pub users: UserOptions,
     /// Certificate for encrypted connections. `None` for connections without encryption.
     pub tls: Option<watch::Receiver<Tls>>,
@@ -147,6 +152,13 @@ impl Api {
     /// Returns true if a client still has the rights that it had.
     pub(crate) fn is_current(&self, client: &ApiClient) -> bool {
         (self.options.clients)(client.token.as_deref()) == Ok(client.caller.clone())
+    }
+
+    /// Returns the signal to call [`Api::is_current`]. It is set at first, for a change since the request arrived.
+    pub(crate) fn clients_changed(&self) -> watch::Receiver<()> {
+        let mut changed = self.options.clients_changed.clone();
+        changed.mark_changed();
+        changed
     }
 
     pub(crate) fn limits(&self) -> ApiLimits {
@@ -342,6 +354,7 @@ mod tests {
             own_name: "localhost".to_owned(),
             origins: vec![PAGE.to_owned()],
             clients: Arc::new(|_| Ok(None)),
+            clients_changed: watch::channel(()).1,
             users: UserOptions { accepts_test_users: true, ..UserOptions::default() },
             tls: None,
             limits,

@@ -28,6 +28,6 @@ mod streams;
 pub mod users;
 mod visitors;
 
-pub use api::{Api, ApiOptions, Clients, SimulatedApi, serve};
+pub use api::{Api, ApiOptions, CLIENTS_UNKNOWN, Clients, SimulatedApi, serve};
 pub use cluster::{Cluster, ClusterKey};
 pub use limits::ApiLimits;

@@ -14,7 +14,7 @@ use quorate_gateway::live_queries::{End, Reservation, Share, Subscription, Updat
 use quorate_runtime::drive::Instant;
 use serde_json::Value;
 use serde_json::value::RawValue;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use crate::api::{Api, StartedApi};
 use crate::calls::{answer_json, unavailable};
@@ -24,7 +24,6 @@ use crate::problem::Problem;
 use crate::routes::ApiRequest;
 use crate::sender::Sender;
 use crate::server::Detached;
-use crate::streams::RIGHTS_INTERVAL;
 use crate::users::{Place, Use};
 
 const QUERIES_MAX: usize = 64;
@@ -68,7 +67,7 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         return Err(problem.clone());
     }
     let stream = LiveStream {
-        check_rights_at: api.driver.now() + RIGHTS_INTERVAL,
+        clients_changed: api.clients_changed(),
         api,
         sender: sender.clone(),
         share,
@@ -217,7 +216,7 @@ struct LiveStream {
     refusals: Refusals,
     /// The newest index that the reader was told. 0 before the first event.
     index: u64,
-    check_rights_at: Instant,
+    clients_changed: watch::Receiver<()>,
     /// For the event that is being written to the connection.
     event_memory: Option<Reservation>,
     _held: (Option<Place>, (OwnedSemaphorePermit, Counted), OwnedSemaphorePermit, Reservation),
@@ -235,6 +234,10 @@ impl LiveStream {
             let next = tokio::select! {
                 biased;
                 _ = stopping.wait_for(|stopping| *stopping) => return Err(api.gave_up("it ends its streams")),
+                Ok(()) = self.clients_changed.changed() => {
+                    self.clients_changed.mark_changed();
+                    None
+                }
                 next = self.subscription.next() => Some(next),
                 () = tokio::time::sleep_until(wake_at) => None,
             };
@@ -264,6 +267,7 @@ impl LiveStream {
                 "the queries of this stream have waited too long for their run",
             ));
         }
+        let has_changed = self.clients_changed.borrow_and_update().has_changed();
         match &self.sender {
             Sender::User(user) => {
                 let left =
@@ -274,13 +278,10 @@ impl LiveStream {
                 Ok(cut_off_at.min(now + left.min(KEEP_ALIVE_INTERVAL)))
             }
             Sender::Client(client) => {
-                if now >= self.check_rights_at {
-                    if !api.is_current(client) {
-                        return Err(Problem::unauthorized("the rights of the client have changed"));
-                    }
-                    self.check_rights_at = now + RIGHTS_INTERVAL;
+                if has_changed && !api.is_current(client) {
+                    return Err(Problem::unauthorized("the rights of the client have changed"));
                 }
-                Ok(cut_off_at.min(self.check_rights_at))
+                Ok(cut_off_at)
             }
             Sender::Visitor(_) => Ok(cut_off_at),
         }

@@ -17,7 +17,7 @@ use quorate_runtime::drive::Instant;
 use quorate_runtime::metrics::{HttpOutcome, HttpRoute, Slug, observe};
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::api::{Api, ApiClient, ApiOptions};
+use crate::api::{Api, ApiClient, ApiOptions, CLIENTS_UNKNOWN};
 use crate::problem::{Applied, EarlierSender, Problem};
 use crate::sender::Sender;
 use crate::server::{Handler, Place, REQUEST_TIME_MAX};
@@ -164,6 +164,7 @@ async fn check_sender(api: &Arc<Api>, head: &Parts, body: Incoming, place: &Plac
             _ if has_visitor_token => Err(Problem::unauthorized(
                 "this node accepts no visitors; see `http.visitors` in its configuration",
             )),
+            (_, Err(CLIENTS_UNKNOWN)) => Err(calls::unavailable(CLIENTS_UNKNOWN)),
             (Some(token), caller)
                 if is_test_user || (caller.is_err() && api.users.has_provider()) =>
             {

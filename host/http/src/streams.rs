@@ -38,8 +38,6 @@ use crate::routes::ApiRequest;
 /// Time to open the session, and again to run the command.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(20);
 const ENCODE_TIME_MAX: Duration = Duration::from_secs(10);
-/// Interval at which a silent stream checks that its reader still has its rights.
-pub(crate) const RIGHTS_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which a silent stream gets a comment. Generated clients leave a node after 15 s of silence.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Events that are converted to JSON at one time. An event for thousands of streams must leave threads and
@@ -211,6 +209,7 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
     let events = EventStream {
         api: Arc::clone(&api),
         client,
+        clients_changed: api.clients_changed(),
         id,
         acknowledgements,
         unacknowledged: VecDeque::new(),
@@ -365,6 +364,7 @@ fn connect_problem(error: ConnectError) -> Problem {
 struct EventStream {
     api: Arc<Api>,
     client: ApiClient,
+    clients_changed: watch::Receiver<()>,
     id: SessionId,
     /// `None` if an event is acknowledged as soon as it is sent.
     acknowledgements: Option<watch::Receiver<RequestId>>,
@@ -416,12 +416,12 @@ impl EventStream {
             };
             let request = tokio::select! {
                 biased;
+                Ok(()) = self.clients_changed.changed() => continue,
                 up_to = acknowledged => {
                     self.acknowledge(up_to?);
                     continue;
                 }
                 request = self.requests.next() => request?,
-                () = cluster.driver.sleep(RIGHTS_INTERVAL) => continue,
             };
             if request.id <= self.received {
                 request.ack();

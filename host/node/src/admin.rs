@@ -6,6 +6,7 @@
 
 mod access;
 mod backup;
+mod clients;
 mod data;
 mod error;
 mod hash;
@@ -61,6 +62,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/sessions/{id}/close", post(sessions::close))
         .route("/v1/data", get(data::collections))
         .route("/v1/data/entries", get(data::entries))
+        .route("/v1/access", get(clients::show).post(clients::change))
         .route("/v1/limits", get(limits::show).post(limits::set))
         .route("/v1/members", get(members::list).post(members::invite))
         .route("/v1/members/{id}/remove", post(members::remove))
@@ -86,7 +88,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .merge(hashes)
         .fallback(async || {
             let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/hash, /v1/payloads/convert, \
-                        /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/limits, \
+                        /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/access, /v1/limits, \
                         /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
                         /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
                         /v1/modules/HASH/check, /v1/modules/HASH/activate, \

@@ -110,6 +110,8 @@ pub struct Security {
     pub identity: Option<PathBuf>,
     /// With an identity: also accepts clients without encryption.
     pub plain_clients: bool,
+    /// With an identity: admits only the file `clients`, and ignores the replicated list.
+    pub file_only: bool,
 }
 
 /// Table `[cluster]`.

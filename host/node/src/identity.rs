@@ -3,7 +3,7 @@
 //! `quorate identity` makes these folders. A node reads its folder again every 10 s, so that
 //! certificates and keys can be replaced without a restart.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::access::{AccessList, ClientKey, Rights};
 use quorate_gateway::client_socket::Caller;
 use quorate_raft::network::tls::{ANY_NODE, Tls, node_name};
 use quorate_raft::types::NodeId;
@@ -21,6 +22,8 @@ use rustls::CertificateError;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio::sync::watch;
+
+use crate::access::admitted;
 
 /// Certificate authorities of the cluster.
 pub const AUTHORITIES: &str = "ca.crt";
@@ -55,12 +58,25 @@ const MAKE_AGAIN: &str = "make it again with `quorate identity`, or copy it agai
 #[derive(Debug, Clone)]
 pub struct NodeIdentity {
     pub tls: watch::Receiver<Tls>,
+    /// Also changes with the replicated list of clients.
     pub curve: watch::Receiver<Arc<CurveAccess>>,
+    pub(crate) files: watch::Receiver<Arc<CurveKeys>>,
+    /// The replicated list. `None` until the node has it.
+    pub(crate) list: watch::Sender<Option<Arc<AccessList>>>,
+    pub(crate) is_file_only: bool,
     /// The error of the last reading, for each group of files.
     pub(crate) errors: Vec<LastError>,
 }
 
 type LastError = watch::Receiver<Option<IdentityError>>;
+
+/// The content of the files `curve.key` and `clients`.
+#[derive(Debug)]
+pub struct CurveKeys {
+    /// Keys of the cluster, newest first. Older ones are still accepted.
+    pub cluster_keys: Vec<SecretKey>,
+    pub clients: Vec<ClientKey>,
+}
 
 /// The keys for encrypted client connections.
 #[derive(Debug)]
@@ -68,11 +84,25 @@ pub struct CurveAccess {
     /// Keys of the cluster, newest first. Older ones are still accepted.
     pub cluster_keys: Vec<SecretKey>,
     /// Clients that may connect. A client can have several keys.
-    pub clients: BTreeMap<PublicKey, Caller>,
+    pub clients: BTreeMap<PublicKey, ClientKey>,
+    /// Version of the replicated list. While it is `None`, `clients` has only the file, and callers must wait.
+    pub version: Option<u64>,
 }
 
 impl CurveAccess {
+    pub(crate) fn new(files: &CurveKeys, list: Option<&AccessList>) -> Self {
+        let clients = admitted(&files.clients, list.unwrap_or(&AccessList::default()));
+        Self {
+            cluster_keys: files.cluster_keys.clone(),
+            clients: clients.into_iter().map(|it| (PublicKey::from_bytes(it.key), it)).collect(),
+            version: list.map(|list| list.version),
+        }
+    }
+
     fn security(&self, accepts_plain: bool) -> ServerSecurity {
+        if self.version.is_none() {
+            return ServerSecurity::pending();
+        }
         let nodes = self.cluster_keys.iter().map(SecretKey::public_key);
         let clients = self.clients.keys().copied().chain(nodes).collect();
         ServerSecurity { keys: self.cluster_keys.clone(), clients, accepts_plain }
@@ -81,7 +111,13 @@ impl CurveAccess {
     /// Returns the client with a key. Nodes use the key of the cluster.
     pub fn caller(&self, key: &PublicKey) -> Option<Caller> {
         let is_node = || self.cluster_keys.iter().any(|own| own.public_key() == *key);
-        self.clients.get(key).cloned().or_else(|| is_node().then(Caller::node))
+        self.client(key).or_else(|| is_node().then(Caller::node))
+    }
+
+    fn client(&self, key: &PublicKey) -> Option<Caller> {
+        let ClientKey { name, rights, .. } = self.clients.get(key)?;
+        let (may_command, may_query) = (rights.may_command(), rights.may_query());
+        Some(Caller { name: name.clone(), may_command, may_query })
     }
 
     /// Returns the client with a secret key. Clients of the HTTP API send theirs as a token, in Z85 or as
@@ -89,7 +125,7 @@ impl CurveAccess {
     fn caller_with_secret(&self, secret: &str) -> Option<Caller> {
         let bytes = || hex::decode(secret).ok()?.try_into().ok();
         let secret = secret.parse().ok().or_else(|| bytes().map(SecretKey::from_bytes))?;
-        self.clients.get(&secret.public_key()).cloned()
+        self.client(&secret.public_key())
     }
 }
 
@@ -110,16 +146,52 @@ impl NodeIdentity {
         let parse_tls = move |files: &TlsFiles| files.parse_for(Some(node), clock.wall_us());
         let (tls, tls_error) = follow(driver, read_tls, parse_tls).await?;
         let read_curve = move || CurveFiles::read(&curve_folder);
-        let (curve, curve_error) =
+        let (files, curve_error) =
             follow(driver, read_curve, |files| files.parse().map(Arc::new)).await?;
-        Ok(Self { tls, curve, errors: vec![tls_error, curve_error] })
+        let list = watch::Sender::new(None);
+        let curve = merge(files.clone(), list.subscribe(), driver);
+        let errors = vec![tls_error, curve_error];
+        Ok(Self { tls, curve, files, list, is_file_only: false, errors })
     }
 
-    /// Returns a hash of the names, keys and rights of the clients in use. Comments and the order of the
+    /// Admits the file `clients` from now on, and ignores the replicated list.
+    pub(crate) fn with_file_only(self) -> Self {
+        tracing::warn!(
+            "security.file-only is set, so revoked keys of the file `clients` are admitted"
+        );
+        self.list.send_replace(Some(Arc::default()));
+        Self { is_file_only: true, ..self }
+    }
+
+    /// Follows the replicated list, until its sender is dropped. Callers wait for its first value.
+    pub(crate) fn follow_list(
+        &self,
+        mut replicated: watch::Receiver<Option<Arc<AccessList>>>,
+        driver: &Driver,
+    ) {
+        if self.is_file_only {
+            return;
+        }
+        let list = self.list.clone();
+        replicated.mark_changed();
+        driver.task(async move {
+            while replicated.changed().await.is_ok() {
+                list.send_replace(replicated.borrow_and_update().clone());
+            }
+        });
+    }
+
+    pub(crate) fn files(&self) -> Arc<CurveKeys> {
+        self.files.borrow().clone()
+    }
+
+    /// Returns a hash of the names, keys and rights in the file `clients`. Comments and the order of the
     /// lines do not count.
     pub fn clients_hash(&self) -> String {
         let mut hasher = blake3::Hasher::new();
-        for (key, Caller { name, may_command, may_query }) in &self.curve.borrow().clients {
+        for (key, ClientKey { name, rights, .. }) in &CurveAccess::new(&self.files(), None).clients
+        {
+            let (may_command, may_query) = (rights.may_command(), rights.may_query());
             hasher.update(format!("{name} {key} {may_command} {may_query}\n").as_bytes());
         }
         hasher.finalize().to_hex()[..16].to_owned()
@@ -136,6 +208,7 @@ impl NodeIdentity {
     pub fn http_clients(&self, accepts_plain: bool) -> quorate_http::Clients {
         let curve = self.curve.clone();
         Arc::new(move |token| match token {
+            Some(_) if curve.borrow().version.is_none() => Err(quorate_http::CLIENTS_UNKNOWN),
             Some(token) => {
                 let caller = curve.borrow().caller_with_secret(token);
                 caller.map(Some).ok_or("no client has this key")
@@ -151,21 +224,57 @@ impl NodeIdentity {
         accepts_plain: bool,
         driver: &Driver,
     ) -> watch::Receiver<Arc<ServerSecurity>> {
+        self.derive(driver, move |curve| Arc::new(curve.security(accepts_plain)))
+    }
+
+    /// Returns a signal for each change of the clients.
+    pub(crate) fn changes(&self, driver: &Driver) -> watch::Receiver<()> {
+        self.derive(driver, |_| ())
+    }
+
+    /// Returns a value that follows the keys, until nobody uses it.
+    fn derive<T: Send + Sync + 'static>(
+        &self,
+        driver: &Driver,
+        value: impl Fn(&CurveAccess) -> T + Send + 'static,
+    ) -> watch::Receiver<T> {
         let mut curve = self.curve.clone();
-        let security = curve.borrow_and_update().security(accepts_plain);
-        let (sender, receiver) = watch::channel(Arc::new(security));
+        let (sender, receiver) = watch::channel(value(&curve.borrow_and_update()));
         driver.task(async move {
             loop {
                 tokio::select! {
                     changed = curve.changed() => if changed.is_err() { return },
                     () = sender.closed() => return,
                 }
-                let security = curve.borrow_and_update().security(accepts_plain);
-                sender.send_replace(Arc::new(security));
+                let next = value(&curve.borrow_and_update());
+                sender.send_replace(next);
             }
         });
         receiver
     }
+}
+
+/// Merges the files and the replicated list whenever one of them changes, until nobody uses the result.
+fn merge(
+    mut files: watch::Receiver<Arc<CurveKeys>>,
+    mut list: watch::Receiver<Option<Arc<AccessList>>>,
+    driver: &Driver,
+) -> watch::Receiver<Arc<CurveAccess>> {
+    let first = CurveAccess::new(&files.borrow_and_update(), None);
+    let (sender, receiver) = watch::channel(Arc::new(first));
+    driver.task(async move {
+        loop {
+            tokio::select! {
+                Ok(()) = files.changed() => {}
+                Ok(()) = list.changed() => {}
+                () = sender.closed() => return,
+            }
+            let (files, list) =
+                (files.borrow_and_update().clone(), list.borrow_and_update().clone());
+            sender.send_replace(Arc::new(CurveAccess::new(&files, list.as_deref())));
+        }
+    });
+    receiver
 }
 
 /// Reads files, and reads them again every 10 s until nobody uses the value.
@@ -215,7 +324,15 @@ where
 /// Those of [`NodeIdentity::start`].
 pub fn check(folder: &Path, node: Option<NodeId>, now_us: u64) -> Result<(), IdentityError> {
     TlsFiles::read(folder)?.parse_for(node, now_us)?;
-    CurveFiles::read(folder)?.parse().map(drop)
+    read_curve(folder).map(drop)
+}
+
+/// Reads the keys of the cluster and the file `clients` of a node.
+///
+/// # Errors
+/// If a file is missing or wrong.
+pub fn read_curve(folder: &Path) -> Result<CurveKeys, IdentityError> {
+    CurveFiles::read(folder)?.parse()
 }
 
 /// Reads the certificate, the key and the authorities of an operator or a node.
@@ -379,7 +496,7 @@ impl CurveFiles {
         })
     }
 
-    fn parse(&self) -> Result<CurveAccess, IdentityError> {
+    fn parse(&self) -> Result<CurveKeys, IdentityError> {
         let fail =
             |name, problem, hint| IdentityError { file: self.folder.join(name), problem, hint };
         let cluster_keys = parse_curve_keys(&self.keys);
@@ -387,7 +504,7 @@ impl CurveFiles {
         let hint = "a line is `NAME PUBLIC-KEY command,query`, or begins with #";
         let clients = parse_clients(&self.clients);
         let clients = clients.map_err(|problem| fail(CLIENTS, problem, hint))?;
-        Ok(CurveAccess { cluster_keys, clients })
+        Ok(CurveKeys { cluster_keys, clients })
     }
 }
 
@@ -407,23 +524,26 @@ fn parse_curve_keys(text: &str) -> Result<Vec<SecretKey>, String> {
     if keys.is_empty() { Err("the file has no key".to_owned()) } else { Ok(keys) }
 }
 
-/// Returns the clients by their keys. A key can contain `#`, so a comment has a line of its own.
-fn parse_clients(text: &str) -> Result<BTreeMap<PublicKey, Caller>, String> {
+/// Returns the lines of a file `clients`. A key can contain `#`, so a comment has a line of its own.
+///
+/// # Errors
+/// The number of the first wrong line, and its mistake.
+pub fn parse_clients(text: &str) -> Result<Vec<ClientKey>, String> {
     // Programs such as scp empty a file before they write it. This must not disconnect all clients.
     if text.is_empty() {
         return Err("the file is empty".to_owned());
     }
-    let mut clients = BTreeMap::new();
+    let (mut clients, mut keys) = (Vec::new(), BTreeSet::new());
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (key, rights) =
-            parse_client(line).map_err(|problem| format!("line {number}: {problem}"))?;
-        if clients.insert(key, rights).is_some() {
+        let client = parse_client(line).map_err(|problem| format!("line {number}: {problem}"))?;
+        if !keys.insert(client.key) {
             return Err(format!("line {number}: an earlier line has the same key"));
         }
+        clients.push(client);
     }
     Ok(clients)
 }
@@ -440,7 +560,7 @@ pub fn is_name(text: &str) -> bool {
         && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
-fn parse_client(line: &str) -> Result<(PublicKey, Caller), String> {
+fn parse_client(line: &str) -> Result<ClientKey, String> {
     let words: Vec<&str> = line.split_whitespace().collect();
     let [name, key, rights] = words[..] else {
         return Err(format!("{} words instead of 3", words.len()));
@@ -456,10 +576,14 @@ fn parse_client(line: &str) -> Result<(PublicKey, Caller), String> {
     if let Some(unknown) = rights.iter().find(|right| !known.contains(*right)) {
         return Err(format!("{unknown:?} is no right; there are `command`, `query` and `backup`"));
     }
-    let key = key.parse().map_err(|error: KeyError| error.to_string())?;
-    let may_command = rights.contains(&"command");
-    let may_query = rights.contains(&"query");
-    Ok((key, Caller { name: name.to_owned(), may_command, may_query }))
+    let key = *key.parse::<PublicKey>().map_err(|error| error.to_string())?.as_bytes();
+    let rights = match (rights.contains(&"command"), rights.contains(&"query")) {
+        (true, true) => Rights::FileCommandQuery,
+        (true, false) => Rights::FileCommand,
+        (false, true) => Rights::FileQuery,
+        (false, false) => Rights::FileBackup,
+    };
+    Ok(ClientKey { name: name.to_owned(), key, rights, added_by: String::new() })
 }
 
 #[cfg(test)]

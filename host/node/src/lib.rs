@@ -3,6 +3,7 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+pub mod access;
 pub mod admin;
 mod compat;
 pub mod config;
@@ -28,6 +29,7 @@ pub use raft_group::RaftGroup;
 pub use settings::{Environment, Settings, Tuning};
 pub use start::config_check::{check_config, impossible_origins};
 pub use start::error::StartError;
+pub use tasks::access::FollowedAccess;
 pub use tasks::members::Members;
 
 /// Stack of each thread in a node's runtime, in bytes. The threads run queries.

@@ -141,6 +141,9 @@ impl Node {
         let serving = driver.task(serving);
         let group = Arc::new(RaftGroup::start(settings, environment).await?);
         peer_service.set(Some(group.service()));
+        if let Some(identity) = &identity {
+            identity.follow_list(group.access().list.clone(), &driver);
+        }
         admin_state.set_started(Arc::clone(&group));
         let cluster_key = curve.clone().map(|curve| -> ClusterKey {
             Arc::new(move || curve.borrow().cluster_keys.first().cloned())

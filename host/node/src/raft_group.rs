@@ -37,6 +37,7 @@ use crate::modules::{Loader, ManagerDeps, ModuleManager};
 use crate::settings::{Environment, Settings};
 use crate::start::consensus::{open_files, start_consensus};
 use crate::start::error::StartError;
+use crate::tasks::access::FollowedAccess;
 use crate::tasks::consistency_checker::ConsistencyChecker;
 use crate::tasks::contact::Contact;
 use crate::tasks::formation::Formation;
@@ -58,6 +59,7 @@ pub struct RaftGroup {
     pub(crate) node: NodeContext,
     members: Members,
     converter: Converter,
+    access: FollowedAccess,
     queries: Queries,
     live_queries: LiveQueries,
     gateway: GatewayHandle,
@@ -147,8 +149,10 @@ impl RaftGroup {
         };
         let checker = ConsistencyChecker { node: node.clone(), gateway: gateway_handle.clone() };
         let contact = Contact::new(node.clone(), peers.announced.clone());
+        let (access, access_task) = FollowedAccess::new(node.clone());
         let tasks = vec![
             apply_thread,
+            driver.task(access_task),
             driver.task(loader.run()),
             driver.task(gateway.run(client_events, admin_requests)),
             driver.task(live_query_task),
@@ -169,6 +173,7 @@ impl RaftGroup {
             node,
             members,
             converter: Converter::new(engine, driver),
+            access,
             queries,
             live_queries,
             gateway: gateway_handle,
@@ -233,6 +238,10 @@ impl RaftGroup {
 
     pub fn members(&self) -> &Members {
         &self.members
+    }
+
+    pub fn access(&self) -> &FollowedAccess {
+        &self.access
     }
 
     pub fn converter(&self) -> &Converter {

@@ -1,5 +1,6 @@
 //! The background tasks of a running node. `RaftGroup::run` starts them.
 
+pub(crate) mod access;
 pub(crate) mod consistency_checker;
 pub(crate) mod contact;
 pub(crate) mod disk_watch;

@@ -123,6 +123,7 @@ async fn statuses(users: UserOptions, tokens: &[String]) -> Vec<u16> {
         own_name: "localhost".to_owned(),
         origins: Vec::new(),
         clients: Arc::new(|_| Err("there are no clients")),
+        clients_changed: watch::channel(()).1,
         users,
         tls: None,
         limits: ApiLimits::new(1),

@@ -150,6 +150,7 @@ impl Host {
             own_name: "localhost".to_owned(),
             origins: Vec::new(),
             clients: Arc::new(|_| Ok(None)),
+            clients_changed: watch::channel(()).1,
             users: UserOptions { accepts_test_users: true, ..UserOptions::default() },
             tls: None,
             limits: ApiLimits::new(32),

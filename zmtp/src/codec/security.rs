@@ -25,6 +25,12 @@ impl ServerSecurity {
         Self { keys: Vec::new(), clients: BTreeSet::new(), accepts_plain: true }
     }
 
+    /// Returns settings for a server that does not know its clients yet. Their connections wait, because libzmq
+    /// never connects again after a refusal.
+    pub const fn pending() -> Self {
+        Self { keys: Vec::new(), clients: BTreeSet::new(), accepts_plain: false }
+    }
+
     /// Returns the mechanisms that the server offers.
     pub(super) const fn mechanisms(&self) -> &'static [Mechanism] {
         match (self.accepts_plain, self.keys.is_empty()) {

@@ -66,6 +66,11 @@ impl Acceptor {
 
     /// Accepts connections until the application drops the event receiver.
     async fn accept_all(&mut self) {
+        let mut security = self.state.security.clone();
+        tokio::select! {
+            _ = security.wait_for(|security| **security != crate::ServerSecurity::pending()) => {}
+            () = self.events.closed() => return,
+        }
         loop {
             let accepted = tokio::select! {
                 accepted = self.socket.accept() => accepted,

@@ -10,22 +10,25 @@ use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use quorate_admin_api::{ErrorBody, ErrorCode, compat};
-use quorate_gateway::client_socket::Caller;
+use quorate_core::access::ClientKey;
 use serde::Deserialize;
 use tokio::sync::watch;
 
 use super::error::HttpError;
+use crate::access::Certificate;
 use crate::identity::CurveAccess;
 
 /// Target of the lines in the log, for `log.filter`.
 const AUDIT: &str = "audit";
 /// These paths change nothing. They have the method POST only because they need a body.
 const CONVERT_PATHS: [&str; 2] = ["/v1/payloads/convert", compat::VIEW_PATH];
+/// A node answers for these paths even before it has the replicated list of clients.
+const STATUS_PATHS: [&str; 4] = ["/livez", "/metrics", "/readyz", "/v1/status"];
 
 /// The sender of a request.
 #[derive(Debug, Clone)]
 pub(super) struct Operator {
-    name: String,
+    certificate: Certificate,
     rights: Rights,
     remote: SocketAddr,
     /// The list of clients, which must contain the operator. `None` without encryption.
@@ -44,7 +47,12 @@ enum Rights {
 impl Operator {
     /// Returns the operator of a connection without encryption, who may do everything.
     pub(super) fn unproven(remote: SocketAddr) -> Self {
-        Self { name: "-".to_owned(), rights: Rights::Everything, remote, access: None }
+        Self {
+            certificate: Certificate::new("-", &[]),
+            rights: Rights::Everything,
+            remote,
+            access: None,
+        }
     }
 
     /// `names` are those of the certificate.
@@ -62,28 +70,43 @@ impl Operator {
         let found = names.iter().find_map(|name| {
             roles.iter().find_map(|(role, rights)| Some((name.strip_suffix(role)?, *rights)))
         });
-        match found {
-            Some((name, rights)) => Self { name: name.to_owned(), rights, remote, access },
-            None => Self { name: names.join(","), rights: Rights::Nothing, remote, access },
-        }
+        let all = names.join(",");
+        let (name, rights) = found.unwrap_or((&all, Rights::Nothing));
+        Self { certificate: Certificate::new(name, names), rights, remote, access }
+    }
+
+    pub(super) fn certificate(&self) -> &Certificate {
+        &self.certificate
     }
 
     /// Returns true if the list of clients gives the operator a right. A certificate cannot be taken back,
     /// so it never gives more than the list.
-    fn is_listed(&self, right: fn(&Caller) -> bool) -> bool {
+    fn is_listed(&self, right: fn(&ClientKey) -> bool) -> bool {
         self.access.as_ref().is_none_or(|access| {
-            access.borrow().clients.values().any(|client| client.name == self.name && right(client))
+            access
+                .borrow()
+                .clients
+                .values()
+                .any(|client| self.certificate.belongs_to(client) && right(client))
         })
     }
 
     fn check(&self, request: &Request) -> Result<(), HttpError> {
-        let name = &self.name;
+        let name = &self.certificate.name;
+        // The list may have revoked an operator of the file, or may admit others.
+        if self.access.as_ref().is_some_and(|access| access.borrow().version.is_none())
+            && !(STATUS_PATHS.contains(&request.uri().path()) && self.is_listed(|_| true))
+        {
+            return Err(HttpError::not_running());
+        }
         let (message, hint) = match self.rights {
             Rights::Everything | Rights::Read | Rights::Backup if !self.is_listed(|_| true) => (
                 format!("{name} is not in the list of clients and operators"),
-                "copy the file `clients` to all nodes, and try again after 10 s",
+                "another operator can look with `quorate access list`",
             ),
-            Rights::Everything if self.is_listed(|client| client.may_command) => return Ok(()),
+            Rights::Everything if self.is_listed(|client| client.rights.may_command()) => {
+                return Ok(());
+            }
             Rights::Backup if is_for_backup(request) => return Ok(()),
             Rights::Backup => (
                 format!("{name} may only make backups"),
@@ -100,7 +123,7 @@ impl Operator {
             ),
             Rights::Nothing => (
                 format!("the certificate is that of {name}, and not that of an operator"),
-                "`quorate identity operator` generates an identity for this",
+                "`quorate access add --operator` generates an identity for this",
             ),
         };
         Err(HttpError::new(StatusCode::FORBIDDEN, ErrorCode::NotAllowed, message).hint(hint))
@@ -204,8 +227,8 @@ impl Drop for AuditLine {
         if !self.is_needed {
             return;
         }
-        let Self { operator: Operator { name, remote, .. }, method, path, result, index, .. } =
-            self;
+        let Self { operator, method, path, result, index, .. } = self;
+        let (name, remote) = (&operator.certificate.name, operator.remote);
         let index = index.as_deref();
         tracing::info!(target: AUDIT, name, %remote, %method, path, result, index, "request");
     }

@@ -19,9 +19,9 @@ use tokio::sync::watch;
 use super::server::CONNECTIONS_MAX;
 use super::*;
 use crate::config::Config;
-use crate::identity::{CurveAccess, NodeIdentity};
+use crate::identity::{CurveAccess, CurveKeys, NodeIdentity};
 use crate::modules::ModuleLog;
-use quorate_gateway::client_socket::Caller;
+use quorate_core::access::{AccessList, ClientKey, Rights};
 
 #[derive(Debug)]
 struct NoClients;
@@ -318,15 +318,20 @@ async fn operators_have_the_rights_of_their_certificate() {
     };
     let router = Router::new().fallback(async || r#"{"index":"7"}"#);
     let client = |name: &str| {
-        let rights =
-            Caller { name: name.to_owned(), may_command: name == "alice", may_query: true };
-        (SecretKey::generate().public_key(), rights)
+        let rights = if name == "alice" { Rights::FileCommandQuery } else { Rights::FileQuery };
+        let key = *SecretKey::generate().public_key().as_bytes();
+        ClientKey { name: name.to_owned(), key, rights, added_by: String::new() }
     };
     let clients = ["alice", "bob", "carol", "vault"].map(client).into();
+    let files = CurveKeys { cluster_keys: Vec::new(), clients };
+    let curve = CurveAccess::new(&files, Some(&AccessList::default()));
     let identity = NodeIdentity {
         errors: Vec::new(),
         tls: watch::channel(tls(&authority, &[ANY_NODE, "node-1"])).1,
-        curve: watch::channel(Arc::new(CurveAccess { cluster_keys: Vec::new(), clients })).1,
+        curve: watch::channel(Arc::new(curve)).1,
+        files: watch::channel(Arc::new(files)).1,
+        list: watch::Sender::new(None),
+        is_file_only: false,
     };
     let address = "127.0.0.1:0".parse().unwrap();
     let driver = Driver::node().unwrap();

@@ -108,6 +108,8 @@ impl AdminState {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: Some(BuildInfo::current().commit.to_owned()),
             clients_hash: self.identity.as_ref().map(NodeIdentity::clients_hash),
+            access_version: self.access_version(),
+            file_only: self.identity.as_ref().is_some_and(|identity| identity.is_file_only),
             identity: self.identity_problem(),
             users: self.http.get().and_then(|api| api.upgrade()?.users_problem()),
             other_cluster: None,
@@ -120,6 +122,12 @@ impl AdminState {
             fill(&mut status, group);
         }
         status
+    }
+
+    fn access_version(&self) -> Option<u64> {
+        let identity = self.identity.as_ref().filter(|identity| !identity.is_file_only)?;
+        let in_use = identity.curve.borrow().version?;
+        Some(in_use.min(self.started()?.access().confirmed_version()?))
     }
 
     fn certificate_warning(&self) -> Option<String> {

@@ -88,11 +88,12 @@ async fn errors_name_the_file() {
 async fn changed_files_are_used_without_a_restart() {
     let authority = Authority::new();
     let folder = folder(&authority);
-    let mut identity = start(folder.path()).await.unwrap();
+    let mut identity = start(folder.path()).await.unwrap().with_file_only();
+    identity.curve.changed().await.unwrap();
     let mut security = identity.client_security(false, &Driver::node().unwrap());
     let billing = Caller { name: "billing".to_owned(), may_command: false, may_query: true };
     let key = BILLING.parse().unwrap();
-    assert_eq!(identity.curve.borrow().clients, BTreeMap::from([(key, billing)]));
+    assert_eq!(identity.curve.borrow().caller(&key), Some(billing));
     // Nodes connect as well, with the key of the cluster.
     let cluster = CURVE_KEY.parse::<SecretKey>().unwrap().public_key();
     assert_eq!(security.borrow_and_update().clients, [key, cluster].into());
@@ -110,6 +111,28 @@ async fn changed_files_are_used_without_a_restart() {
     assert_eq!(identity.tls.borrow().names(), ["node", "node-2"]);
     // 2900-01-01.
     assert_eq!(identity.tls.borrow().ends_at(), Some(29_348_006_400));
+}
+
+#[tokio::test]
+async fn callers_wait_for_the_replicated_list() {
+    let (folder, driver) = (folder(&Authority::new()), Driver::node().unwrap());
+    let secret = SecretKey::generate();
+    write(folder.path(), CLIENTS, &format!("shop {} query\n", secret.public_key()));
+    let identity = start(folder.path()).await.unwrap();
+    let (http, hash) = (identity.http_clients(false), identity.clients_hash());
+    let mut security = identity.client_security(true, &driver);
+    assert_eq!(**security.borrow(), ServerSecurity::pending());
+    assert_eq!(http(Some(&bearer_token(&secret))), Err(quorate_http::CLIENTS_UNKNOWN));
+
+    let key = *secret.public_key().as_bytes();
+    let revoked = vec![quorate_core::access::RevokedKey { name: "shop".to_owned(), key }];
+    let list = AccessList { version: 1, revoked, ..AccessList::default() };
+    identity.follow_list(watch::channel(Some(Arc::new(list))).1, &driver);
+    security.changed().await.unwrap();
+    let cluster = CURVE_KEY.parse::<SecretKey>().unwrap().public_key();
+    assert_eq!(security.borrow().clients, [cluster].into());
+    assert_eq!(http(Some(&bearer_token(&secret))), Err("no client has this key"));
+    assert_eq!(identity.clients_hash(), hash);
 }
 
 #[tokio::test]

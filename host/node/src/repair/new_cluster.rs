@@ -9,12 +9,13 @@ use std::io;
 use std::sync::Arc;
 
 use quorate_admin_api::rfc3339;
+use quorate_core::access::AccessList;
 use quorate_core::entry::{Entry, Operation};
 use quorate_core::module::Manifest;
-use quorate_core::query;
 use quorate_core::records::MembershipPlan;
 use quorate_core::snapshot::SnapshotSource;
 use quorate_core::state::{Fault, StateView};
+use quorate_core::{keys, query};
 use quorate_raft::encoding::only_member;
 use quorate_raft::membership::SavedMembership;
 use quorate_raft::types::{Member, NodeId};
@@ -57,6 +58,10 @@ pub struct RestoredSnapshot {
     pub time: String,
     pub sessions: u64,
     pub module: Option<Manifest>,
+    /// The list of clients in the snapshot.
+    pub access: AccessList,
+    /// False if the new cluster begins without this list.
+    pub keeps_access: bool,
 }
 
 /// The reason why a new cluster cannot begin with this data.
@@ -161,8 +166,22 @@ pub async fn restore(
     node: NodeId,
     snapshot: impl SnapshotSource,
 ) -> Result<RestoredSnapshot, ForkError> {
+    restore_with(disk, driver, node, snapshot, &|_| true).await
+}
+
+/// Restores like [`restore`], but keeps the list of clients only if `keeps_access` says so.
+///
+/// # Errors
+/// See [`ForkError`].
+pub async fn restore_with(
+    disk: Arc<dyn Disk>,
+    driver: &Driver,
+    node: NodeId,
+    snapshot: impl SnapshotSource,
+    keeps_access: &(dyn Fn(&AccessList) -> bool + Sync),
+) -> Result<RestoredSnapshot, ForkError> {
     begin_restore(&*disk)?;
-    let restored = restore_files(&disk, driver, node, snapshot).await;
+    let restored = restore_files(&disk, driver, node, snapshot, keeps_access).await;
     if restored.is_ok() {
         disk.remove(RESTORING_FILE)?
     } else {
@@ -182,6 +201,7 @@ async fn restore_files(
     driver: &Driver,
     node: NodeId,
     mut snapshot: impl SnapshotSource,
+    keeps_access: &(dyn Fn(&AccessList) -> bool + Sync),
 ) -> Result<RestoredSnapshot, ForkError> {
     let expected = ExpectedIdentity::Node { node, new_incarnation: driver.random() };
     let (log, state) = open(driver, disk, &expected).await?;
@@ -193,7 +213,8 @@ async fn restore_files(
     let received = receiver.finish().await?;
     let last = received.position();
     let (cluster, view) = (received.cluster(), received.view());
-    let restored = RestoredSnapshot::read(cluster, last.index, &*view)?;
+    let mut restored = RestoredSnapshot::read(cluster, last.index, &*view)?;
+    restored.keeps_access = restored.access.version == 0 || keeps_access(&restored.access);
     let members = SavedMembership::of_snapshot(&received)?;
     let missing_plan = missing_plan(&*view, cluster, &members)?;
     drop(view);
@@ -203,9 +224,11 @@ async fn restore_files(
     let membership = begin_log(driver, &log, last, missing_plan).await?;
     state.adopt_cluster(log.identity().cluster);
     state.install(received).await?;
+    // No log entry is needed: other nodes and backups begin with a snapshot of this node.
+    let dropped = (!restored.keeps_access).then(|| (keys::ACCESS_LIST.to_vec(), None));
     // The old membership may have another node with this id. A new node that gets a snapshot with the
     // old membership would refuse this node.
-    state.commit(membership.position, BTreeMap::new(), Some(membership));
+    state.commit(membership.position, BTreeMap::from_iter(dropped), Some(membership));
     state.flush_memtable().await?;
     close(log, state).await;
     Ok(restored)
@@ -220,6 +243,8 @@ impl RestoredSnapshot {
             time: rfc3339(meta.time_us),
             sessions: meta.sessions,
             module: query::active_module(view)?.map(|active| active.manifest),
+            access: query::access_list(view)?,
+            keeps_access: true,
         })
     }
 }

@@ -56,6 +56,10 @@ pub(super) fn ineffective_settings(config: &Config) -> Vec<String> {
             "security.plain-clients has no effect without security.identity",
         ),
         (
+            config.security.file_only && !has_identity,
+            "security.file-only has no effect without security.identity",
+        ),
+        (
             listen.insecure && has_identity,
             "listen.insecure has no effect with security.identity; see security.plain-clients",
         ),

@@ -99,6 +99,8 @@ impl Listeners<'_> {
                 Some(identity) => identity.http_clients(config.security.plain_clients),
                 None => Arc::new(|_| Ok(None)),
             },
+            clients_changed: identity
+                .map_or_else(|| watch::channel(()).1, |identity| identity.changes(driver)),
             users: UserOptions { accepts_visitors: config.http.visitors, ..config.users.options() },
             // Programs on this host, such as a proxy, need no encryption.
             tls: identity.filter(|_| !address.ip().is_loopback()).map(|it| it.tls.clone()),

@@ -59,6 +59,8 @@ impl NodeResources {
             Some(directory) => Some(NodeIdentity::start(directory, node, driver).await?),
             None => None,
         };
+        let identity =
+            identity.map(|it| if config.security.file_only { it.with_file_only() } else { it });
         let code = disk.path().join("code");
         let cache = FileCache::open(&code).map_err(|error| StartError::DataDir {
             reason: format!("{}: {error}", code.display()),

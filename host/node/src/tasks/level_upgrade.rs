@@ -121,6 +121,22 @@ pub(crate) async fn check_supported(
     }
 }
 
+/// Describes each member that keeps the cluster below a core level.
+pub(crate) async fn older_members(
+    node: &NodeContext,
+    announced: &AnnouncedAddresses,
+    level: u32,
+) -> Vec<String> {
+    let reasons = node.consensus.members().into_iter().map(async |(id, member)| {
+        match ask(node, announced, &BTreeMap::from([(id, member)])).await {
+            Ok(supported) if supported.iter().all(|levels| levels.core >= level) => None,
+            Ok(_) => Some(format!("node {id} has an older release")),
+            Err(reason) => Some(reason),
+        }
+    });
+    join_all(reasons).await.into_iter().flatten().collect()
+}
+
 /// Returns the levels that each member supports. Fails if one does not answer.
 async fn ask(
     node: &NodeContext,

@@ -41,7 +41,8 @@ impl PublicKey {
         &self.0
     }
 
-    pub(super) const fn from_bytes(bytes: [u8; KEY_BYTES]) -> Self {
+    /// Returns the key with these bytes.
+    pub const fn from_bytes(bytes: [u8; KEY_BYTES]) -> Self {
         Self(bytes)
     }
 

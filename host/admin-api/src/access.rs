@@ -1,0 +1,82 @@
+//! The clients and operators that a cluster admits.
+
+use serde::{Deserialize, Serialize};
+
+use crate::text;
+
+/// The replicated list, merged with the file `clients` of the node that answers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct AccessInfo {
+    /// The state has at least the entries up to here.
+    #[serde(with = "text")]
+    pub index: u64,
+    /// Version of the replicated list. 0 before its first change.
+    #[serde(with = "text")]
+    pub version: u64,
+    /// Sorted by name. The keys of a name in the replicated list are oldest first.
+    pub keys: Vec<KeyInfo>,
+    pub revoked: Vec<NamedKey>,
+    /// This node admits only its file, whatever `keys` and `revoked` say.
+    pub file_only: bool,
+    pub cluster_id: String,
+    /// The members, which must all confirm a change.
+    pub nodes: Vec<AdminAddress>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct KeyInfo {
+    pub name: String,
+    /// In Z85.
+    pub public_key: String,
+    /// See `quorate_core::access::Rights::name`.
+    pub rights: String,
+    /// `file` or `cluster`.
+    pub from: String,
+    /// Null for a key of the file.
+    pub added_by: Option<String>,
+}
+
+impl KeyInfo {
+    pub const FROM_FILE: &str = "file";
+    pub const FROM_CLUSTER: &str = "cluster";
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct NamedKey {
+    pub name: String,
+    pub public_key: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdminAddress {
+    #[serde(with = "text")]
+    pub id: u64,
+    pub admin: String,
+}
+
+/// A change of the replicated list.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct AccessRequest {
+    /// The version for which the change was made.
+    #[serde(with = "text")]
+    pub replaces: u64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub add: Vec<NewKey>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revoke: Vec<NamedKey>,
+    /// Allows a name whose keys were all revoked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reuse_name: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub struct NewKey {
+    pub name: String,
+    pub public_key: String,
+    pub rights: String,
+}

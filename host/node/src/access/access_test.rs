@@ -1,0 +1,104 @@
+use quorate_core::access::RevokedKey;
+
+use super::*;
+
+const CLUSTER: usize = 999_999;
+
+fn bytes(number: usize) -> [u8; 32] {
+    *blake3::hash(&number.to_be_bytes()).as_bytes()
+}
+
+fn key(name: &str, number: usize, rights: Rights) -> ClientKey {
+    ClientKey { name: name.to_owned(), key: bytes(number), rights, added_by: String::new() }
+}
+
+fn client(name: &str, number: usize) -> ClientKey {
+    key(name, number, Rights::Client)
+}
+
+fn revoked(name: &str, number: usize) -> RevokedKey {
+    RevokedKey { name: name.to_owned(), key: bytes(number) }
+}
+
+fn file() -> Vec<ClientKey> {
+    vec![key("admin", 1, Rights::FileCommandQuery), key("shop", 2, Rights::FileQuery)]
+}
+
+/// Checks a change by the operator `admin` of the file.
+fn check(
+    list: &AccessList,
+    add: Vec<ClientKey>,
+    revoke: Vec<RevokedKey>,
+    reuses_name: bool,
+) -> Result<AccessList, AccessRefusal> {
+    let change = AccessChange { replaces: list.version, cluster_key: bytes(CLUSTER), add, revoke };
+    let after = list.clone().after(&change).unwrap();
+    let admin = Certificate::new("admin", &[]);
+    let proposed = ProposedChange { change: &change, reuses_name, keeps: Some(&admin) };
+    proposed.check(&file(), list, &after).map(|()| after)
+}
+
+#[test]
+fn list_decides_about_its_names_and_keys() {
+    let with =
+        |keys, revoked| admitted(&file(), &AccessList { keys, revoked, ..Default::default() });
+    let admin = file().remove(0);
+    assert_eq!(with(vec![], vec![]), file());
+    for listed in [client("shop", 3), client("other", 2)] {
+        assert_eq!(with(vec![listed.clone()], vec![]), [admin.clone(), listed]);
+    }
+    for gone in [revoked("shop", 2), revoked("shop", 3), revoked("other", 2)] {
+        assert_eq!(with(vec![], vec![gone]), std::slice::from_ref(&admin));
+    }
+}
+
+#[test]
+fn certificate_of_a_former_holder_does_not_count() {
+    let old = Certificate::new("alice", &["alice.admin".to_owned()]);
+    let tied = Certificate::new("alice", &[certified_key(&bytes(5)), "alice.admin".to_owned()]);
+    for (listed, expected) in [
+        (key("alice", 4, Rights::FileCommandQuery), [true, false]),
+        (key("alice", 5, Rights::Operator), [false, true]),
+        (key("alice", 6, Rights::Operator), [false, false]),
+        (key("alice", 5, Rights::Client), [false, false]),
+        (key("bob", 5, Rights::Operator), [false, false]),
+    ] {
+        assert_eq!([&old, &tied].map(|it| it.belongs_to(&listed)), expected, "{listed:?}");
+    }
+    assert_eq!(Certificate::new("key-a", &["key-a.admin".to_owned()]).key, None);
+}
+
+#[test]
+fn harmful_changes_are_refused() {
+    use AccessRefusal::*;
+    let keys = vec![client("a", 10), client("a", 11), client("b", 12)];
+    let list = check(&AccessList::default(), keys, vec![revoked("gone", 13)], false).unwrap();
+    let name = str::to_owned;
+    for (add, revoke, expected) in [
+        (vec![client("c", 10)], vec![], KeyKnown(name("c"))),
+        (vec![client("c", 13)], vec![], KeyKnown(name("c"))),
+        (vec![client("c", 20), client("d", 20)], vec![], KeyKnown(name("d"))),
+        (vec![client("c", CLUSTER)], vec![], KeyOfCluster(name("c"))),
+        (vec![client("gone", 20)], vec![], NameRevoked(name("gone"))),
+        (vec![client("a", 20)], vec![], KeysOfName(name("a"))),
+        (vec![client("shop", 20)], vec![], KeyLost(name("shop"))),
+        (vec![], vec![revoked("a", 12)], KeyLost(name("b"))),
+        (vec![], vec![revoked("admin", 1)], LockedOut(name("admin"))),
+        (vec![key("admin", 1, Rights::FileQuery)], vec![], LockedOut(name("admin"))),
+    ] {
+        assert_eq!(check(&list, add, revoke, false), Err(expected));
+    }
+    assert!(check(&list, vec![client("gone", 20)], vec![], true).is_ok());
+    assert!(check(&list, file(), vec![], false).is_ok());
+}
+
+#[test]
+fn full_list_can_still_revoke() {
+    let names = |count: usize| (0..count).map(|n| client(&format!("c{n}"), 100 + n)).collect();
+    let empty = AccessList::default();
+    assert_eq!(check(&empty, names(NAMES_MAX + 1), vec![], false), Err(AccessRefusal::Names));
+    let old = (NAMES_MAX..KEYS_MAX).map(|n| revoked("old", 100 + n)).collect();
+    let full = check(&empty, names(NAMES_MAX), old, false).unwrap();
+    assert_eq!(check(&full, vec![client("c0", 50)], vec![], false), Err(AccessRefusal::Keys));
+    assert!(check(&full, vec![], vec![revoked("c0", 100), revoked("shop", 2)], false).is_ok());
+}
