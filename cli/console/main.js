@@ -4,6 +4,7 @@ import { messageOf } from "./api.js";
 import { Cluster } from "./cluster.js";
 import { create, prose } from "./elements.js";
 import { openCall } from "./pages/call.js";
+import { openClients } from "./pages/clients.js";
 import { openData } from "./pages/data.js";
 import { openLimits } from "./pages/limits.js";
 import { openLogs } from "./pages/logs.js";
@@ -22,6 +23,7 @@ const PAGES = [
   { name: "data", title: "Data", open: openData },
   { name: "modules", title: "Modules", open: openModules },
   { name: "sessions", title: "Sessions", open: openSessions },
+  { name: "clients", title: "Clients", open: openClients },
   { name: "logs", title: "Logs", open: openLogs },
   { name: "call", title: "Call", open: openCall },
   { name: "limits", title: "Limits", open: openLimits },

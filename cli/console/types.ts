@@ -144,6 +144,12 @@ export interface LogLine {
   "fuel-max"?: number;
 }
 
+export interface Access {
+  keys: { name: string; "public-key": string; rights: string; from: string; "added-by": string | null }[];
+  revoked: { name: string }[];
+  "file-only": boolean;
+}
+
 export interface Limit {
   name: string;
   value: number;

@@ -8,9 +8,9 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::client::call::CallArgs;
 use crate::commands::{
-    backup, call, cluster, completion, config, console, data, dev, doctor, explain, generate,
-    identity, limits, man_pages, module, new, probe, query, repair, serve, service, session,
-    snapshot, stream, version, work,
+    access, backup, call, cluster, completion, config, console, data, dev, doctor, explain,
+    generate, identity, limits, man_pages, module, new, probe, query, repair, serve, service,
+    session, snapshot, stream, version, work,
 };
 use crate::compat;
 use crate::options::GlobalArgs;
@@ -86,6 +86,9 @@ pub(crate) enum Command {
     /// Generate the identities of nodes, operators and clients
     #[command(subcommand)]
     Identity(identity::IdentityCommand),
+    /// Add, list, rotate and revoke the clients and operators of a running cluster
+    #[command(subcommand)]
+    Access(access::AccessCommand),
     /// Show and change the limits of the cluster
     #[command(subcommand)]
     Limits(limits::LimitsCommand),

@@ -1,5 +1,6 @@
 //! The commands, each with its arguments and its help. `quorate module build` is in `module/build.rs`.
 
+pub(crate) mod access;
 pub(crate) mod backup;
 pub(crate) mod call;
 pub(crate) mod cluster;

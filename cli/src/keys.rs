@@ -1,5 +1,6 @@
 //! Generates the keys, certificates and configuration files of a cluster.
 
 pub(crate) mod authority;
+pub(crate) mod client_folder;
 pub(crate) mod cluster_folder;
 pub(crate) mod node_config;

@@ -67,6 +67,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Cluster(command) => cluster::run(command, options),
         Command::Service(command) => service::run(command, options),
         Command::Identity(command) => identity::run(command, options),
+        Command::Access(command) => access::run(command, options),
         Command::Limits(command) => limits::run(command, options),
         Command::Data(command) => data::run(command, options),
         Command::Snapshot(command) => snapshot::run(command, options),

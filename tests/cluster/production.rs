@@ -167,8 +167,14 @@ fn commands_of_the_pages_keep_a_secure_cluster_in_service() {
             "(quorate cluster token --ca prod --address 10.0.0.1 --identity prod/admin \
              --endpoints tcp://10.0.0.1:7400 || true) 2>&1 | grep 'node 1 runs at 10.0.0.1'",
         );
-        run_section("run/security.md", "Reach all nodes");
-        for title in ["Add a client", "Add an operator", "Revoke access", "Rotate keys"] {
+        for title in [
+            "Add a client",
+            "Add an operator",
+            "Rotate keys",
+            "Revoke access",
+            "The file of clients",
+            "Renew certificates",
+        ] {
             run_section("run/security.md", title);
         }
         drop(running);

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use hyper::Method;
 use quorate_admin_api::compat::VIEW_PATH;
 use quorate_admin_api::{
-    ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport, CheckReport, ClosedSession,
-    Collections, ConversionRequest, ConversionResponse, DataAt, Done, Drain, DryRunReport, Entries,
-    EntrySelection, HashAt, Invitation, LimitChanges, LimitsInfo, MemberStatus, Mode, ModuleLines,
-    ModuleOverview, NewMember, SessionInfo, SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
+    AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
+    CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, DataAt, Done,
+    Drain, DryRunReport, Entries, EntrySelection, HashAt, Invitation, LimitChanges, LimitsInfo,
+    MemberStatus, Mode, ModuleLines, ModuleOverview, NewMember, SessionInfo, SessionPage,
+    SnapshotInfo, Status, UploadedModuleInfo,
 };
 use quorate_backup::ClusterId;
 use quorate_protocol::SessionId;
@@ -90,6 +91,14 @@ impl AdminClient {
     pub(crate) async fn entries(&self, selection: &EntrySelection) -> Result<DataAt<Entries>> {
         let query = serde_urlencoded::to_string(selection).expect("the selection is flat");
         self.get(&format!("/v1/data/entries?{query}")).await
+    }
+
+    pub(crate) async fn access(&self, stale: bool) -> Result<AccessInfo> {
+        self.get(&format!("/v1/access?stale={stale}")).await
+    }
+
+    pub(crate) async fn change_access(&self, request: &AccessRequest) -> Result<AccessInfo> {
+        self.post("/v1/access", request).await
     }
 
     pub(crate) async fn limits(&self) -> Result<LimitsInfo> {

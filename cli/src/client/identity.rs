@@ -147,6 +147,6 @@ pub(crate) fn refused_keys(failures: &[String]) -> Option<CliError> {
     failures.iter().find(|failure| refusals.iter().any(|refusal| failure.ends_with(refusal)))?;
     let text = format!("no node accepts your identity\n  {}", failures.join("\n  "));
     Some(CliError::new(Exit::REFUSED, Slug::NotAllowed, text).hint(
-        "--identity, or QUORATE_IDENTITY, must name an identity that is in the file `clients` of the nodes",
+        "--identity, or QUORATE_IDENTITY, must name an identity that `quorate access list` shows",
     ))
 }

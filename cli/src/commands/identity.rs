@@ -42,7 +42,8 @@ Examples:
     /// Revoke the access of a client or an operator
     #[command(after_help = "\
 Deletes the name from the file `clients` of each node. Copy this file to the hosts. Warns
-if no other operator could change the cluster.
+if no other operator could change the cluster. This has no effect on a name in the list of the
+cluster: `quorate access revoke` works for all names.
 
 Examples:
   quorate identity remove prod billing")]
@@ -110,7 +111,7 @@ fn parse_node(text: &str) -> Result<(Option<u64>, Host), String> {
     Ok((Some(id.ok_or("expected an id from 1 before the =")?.into()), parse_host(host)?))
 }
 
-fn parse_name(text: &str) -> Result<String, String> {
+pub(crate) fn parse_name(text: &str) -> Result<String, String> {
     if !is_name(text) {
         return Err("expected 1 to 32 of a-z, 0-9 and -, beginning with a letter".to_owned());
     }
@@ -227,7 +228,13 @@ fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result {
              hint: add one before you copy the file: quorate identity operator {folder} NAME"
         );
     }
-    print_result(&json!({}), |_| copy_clients(&args.folder), options)
+    let text = |_: &_| {
+        let copy = copy_clients(&args.folder);
+        format!(
+            "{copy}\nif `quorate access list` shows {name} from the cluster, only `quorate access revoke` revokes it"
+        )
+    };
+    print_result(&json!({}), text, options)
 }
 
 fn renew(args: &IdentityFolderArgs, options: &GlobalArgs) -> Result {

@@ -29,6 +29,8 @@ macro_rules! slugs {
 }
 
 slugs! {
+    AccessRefused = "access-refused",
+    AccessUnconfirmed = "access-unconfirmed",
     ApplicationError = "application-error",
     ApplyPanicked = "apply-panicked",
     ArchiveDamaged = "archive-damaged",

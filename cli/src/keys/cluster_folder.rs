@@ -162,13 +162,20 @@ impl ClusterFolder {
 
     /// Creates a folder with a certificate.
     fn create_certified(&self, folder: &Path, names: &[String]) -> Result<()> {
+        let files = self.certificate_files(names)?;
+        create_folder(folder)?;
+        files.iter().try_for_each(|(file, text)| create_file(&folder.join(file), text))
+    }
+
+    /// Returns the names and contents of the files that a new certificate needs.
+    pub(super) fn certificate_files(
+        &self,
+        names: &[String],
+    ) -> Result<[(&'static str, String); 3]> {
         let authorities = read_text(&self.path.join(AUTHORITIES), FILE_BYTES_MAX)?;
         let key = generate_key()?;
         let certificate = self.authority.sign(&key, names)?;
-        create_folder(folder)?;
-        create_file(&folder.join(KEY), &key)?;
-        create_file(&folder.join(CERTIFICATE), &certificate)?;
-        create_file(&folder.join(AUTHORITIES), &authorities)
+        Ok([(KEY, key), (CERTIFICATE, certificate), (AUTHORITIES, authorities)])
     }
 
     /// Writes the CURVE keys of a client into its folder, and allows it to connect.
@@ -244,7 +251,7 @@ fn create_folder(path: &Path) -> Result<()> {
 }
 
 /// Writes a new file that only its owner can read.
-fn create_file(path: &Path, text: &str) -> Result<()> {
+pub(super) fn create_file(path: &Path, text: &str) -> Result<()> {
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let mut file = file.map_err(|error| file_error("create", path, &error))?;
     file.write_all(text.as_bytes()).map_err(|error| file_error("write", path, &error))
@@ -265,7 +272,7 @@ fn replace_files(files: Vec<(PathBuf, String)>) -> Result<()> {
     })
 }
 
-fn file_error(action: &str, path: &Path, error: &io::Error) -> CliError {
+pub(super) fn file_error(action: &str, path: &Path, error: &io::Error) -> CliError {
     match error.kind() {
         io::ErrorKind::AlreadyExists => exists(&path.display().to_string()),
         _ => CliError::host(format!("cannot {action} {}: {error}", path.display())),

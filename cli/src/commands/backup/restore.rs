@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::extract::{StateArgs, extract};
 use super::replay::temporary_directory;
 use crate::commands::snapshot::Target;
-use crate::commands::snapshot::restore::{Restore, RestoreOutput};
+use crate::commands::snapshot::restore::{Restore, RestoreOutput, RestoredAccessArgs};
 use crate::error::Result;
 use crate::local_node::config::{ConfigSourceArgs, read_config};
 use crate::options::GlobalArgs;
@@ -30,6 +30,8 @@ pub(crate) struct BackupRestoreArgs {
     state: StateArgs,
     #[command(flatten)]
     source: ConfigSourceArgs,
+    #[command(flatten)]
+    access: RestoredAccessArgs,
 }
 
 #[derive(Debug, Serialize)]
@@ -46,7 +48,7 @@ pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Resul
     let directory = temporary_directory()?;
     let file = directory.path().join("snapshot");
     let state = extract(&args.state, &file, &Target::open(&file, options)?, options).await?;
-    let restored = restore.finish(&file, options).await?;
+    let restored = restore.finish(&file, args.access, options).await?;
     let output = Output { restored, timeline: &state.timeline, hash_checked: state.hash_checked };
     print_result(&output, |it| format!("{}\n{}", state.remarks(), it.restored.text()), options)
 }

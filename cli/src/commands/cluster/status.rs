@@ -131,6 +131,12 @@ impl ClusterReport {
         if let Some(groups) = survey.groups(|status| status.clients_hash.as_deref()) {
             problems.push(format!("the nodes have different lists of clients: {groups}"));
         }
+        problems.extend(survey.statuses().filter(|status| status.file_only).map(|status| {
+            format!(
+                "node {} ignores the list of clients: it has security.file-only",
+                status.node_id
+            )
+        }));
         let members = members.unwrap_or_default();
         let mut notes: Vec<String> = survey.statuses().flat_map(notes).collect();
         notes.extend(

@@ -21,6 +21,7 @@ const FILES: &[(&str, &str)] = embed![
     "main.js",
     "metrics.js",
     "pages/call.js",
+    "pages/clients.js",
     "pages/data.js",
     "pages/dry-run.js",
     "pages/limits.js",

@@ -1,18 +1,23 @@
 //! `quorate snapshot restore`: begins a new cluster with a snapshot.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use quorate_admin_api::KeyInfo;
+use quorate_core::access::AccessList;
 use quorate_core::snapshot::{CHUNK_BYTES_MAX, SnapshotSource};
 use quorate_node::config::Config;
+use quorate_node::identity::read_curve;
 use quorate_node::repair::new_cluster::{self, ForkError};
 use quorate_runtime::error_chain::ErrorChain;
 use quorate_storage::file_disk::FileDisk;
 use serde::Serialize;
 
+use crate::commands::access::format_keys;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::local_node::config::{ConfigSourceArgs, read_config};
@@ -39,6 +44,33 @@ pub(crate) struct SnapshotRestoreArgs {
     file: PathBuf,
     #[command(flatten)]
     source: ConfigSourceArgs,
+    #[command(flatten)]
+    access: RestoredAccessArgs,
+}
+
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct RestoredAccessArgs {
+    /// Begin without the list of `quorate access`; the default if the node has another identity, or none
+    #[arg(long)]
+    without_access: bool,
+    /// Keep the list of `quorate access`, even if the node has another identity
+    #[arg(long, conflicts_with = "without_access")]
+    with_access: bool,
+}
+
+impl RestoredAccessArgs {
+    /// A copy for a test has other keys than the cluster of the list, and must not admit its clients.
+    fn keeps(self, list: &AccessList, config: &Config) -> bool {
+        let is_copy = || match config.security.identity.as_deref().map(read_curve) {
+            None => true,
+            Some(Ok(own)) => {
+                own.cluster_keys.iter().all(|key| *key.public_key().as_bytes() != list.cluster_key)
+            }
+            // The files may come later, and revocations must not get lost by accident.
+            Some(Err(_)) => false,
+        };
+        self.with_access || !(self.without_access || is_copy())
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -54,11 +86,27 @@ pub(crate) struct RestoreOutput {
     /// Name and version of the active module.
     module: Option<String>,
     ended_sessions: u64,
+    /// Absent if the old cluster never had a list of clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    access: Option<RestoredAccess>,
+}
+
+/// The list of clients in the snapshot.
+#[derive(Debug, Serialize)]
+struct RestoredAccess {
+    kept: bool,
+    keys: Vec<KeyInfo>,
+    /// Names of which a key was revoked.
+    revoked: BTreeSet<String>,
 }
 
 pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Result {
     let restore = Restore::begin(read_config(&args.source, None)?.config, input::name(&args.file))?;
-    print_result(&restore.finish(&args.file, options).await?, RestoreOutput::text, options)
+    print_result(
+        &restore.finish(&args.file, args.access, options).await?,
+        RestoreOutput::text,
+        options,
+    )
 }
 
 /// An empty data directory, in which no node starts until a restore has succeeded.
@@ -91,7 +139,12 @@ impl Restore {
         Ok(Self { config, disk, what })
     }
 
-    pub(crate) async fn finish(self, file: &Path, options: &GlobalArgs) -> Result<RestoreOutput> {
+    pub(crate) async fn finish(
+        self,
+        file: &Path,
+        access: RestoredAccessArgs,
+        options: &GlobalArgs,
+    ) -> Result<RestoreOutput> {
         let Self { config, disk, what } = self;
         let snapshot = input::open(file).and_then(SnapshotStream::new);
         let snapshot =
@@ -103,7 +156,9 @@ impl Restore {
         let progress = Progress::new(options);
         progress.begin(0, "restoring the snapshot");
         let node = config.node_id().unwrap_or(1);
-        let restored = new_cluster::restore(Arc::new(disk), &driver()?, node, snapshot).await;
+        let keeps = |list: &AccessList| access.keeps(list, &config);
+        let restored =
+            new_cluster::restore_with(Arc::new(disk), &driver()?, node, snapshot, &keeps).await;
         progress.end();
         let restored = restored.map_err(|error| failed(&what, &config, &error))?;
         Ok(RestoreOutput {
@@ -113,6 +168,11 @@ impl Restore {
             time: restored.time,
             module: restored.module.map(|module| format!("{} {}", module.name, module.version)),
             ended_sessions: restored.sessions,
+            access: (restored.access.version > 0).then(|| RestoredAccess {
+                kept: restored.keeps_access,
+                keys: quorate_node::access::describe(&restored.access.keys),
+                revoked: restored.access.revoked.iter().map(|key| key.name.clone()).collect(),
+            }),
         })
     }
 }
@@ -160,13 +220,36 @@ impl SnapshotSource for SnapshotStream {
 
 impl RestoreOutput {
     pub(crate) fn text(&self) -> String {
-        let Self { data_dir, old_cluster_id, index, time, module, ended_sessions } = self;
+        let Self { data_dir, old_cluster_id, index, time, module, ended_sessions, access } = self;
+        let access = access.as_ref().map(RestoredAccess::text).unwrap_or_default();
         let module = module.as_deref().unwrap_or("no module");
         format!(
             "restored to {data_dir}\n\
              from cluster {old_cluster_id}, entry {index} of {time}, {module}\n\
              This is a new cluster. The {ended_sessions} sessions of the old one end here.\n\
-             {NEXT_STEPS}"
+             {access}{NEXT_STEPS}"
         )
+    }
+}
+
+impl RestoredAccess {
+    fn text(&self) -> String {
+        let keys = format_keys(&self.keys);
+        if self.kept {
+            return format!(
+                "It has the list of clients of that time, with keys that may have been revoked since.\n\
+                 Revoke them again, or restore with --without-access.\n{keys}\n"
+            );
+        }
+        let mut text = format!(
+            "It admits only the file `clients`. This list of clients was left out (--with-access \
+             keeps it):\n{keys}\n"
+        );
+        if !self.revoked.is_empty() {
+            let names = Vec::from_iter(self.revoked.iter().map(String::as_str)).join(", ");
+            text +=
+                &format!("If the file has revoked keys of these names, they work again: {names}\n");
+        }
+        text
     }
 }

@@ -114,6 +114,8 @@ fn nodes_must_have_the_same_cluster_and_the_same_clients() {
     let problems = with_hashes(["ab", "ab", "cd"].map(Some));
     assert_eq!(problems, [format!("the nodes have different lists of clients: {groups}")]);
     assert_eq!(with_hashes([Some("ab"), Some("ab"), None]), NONE);
+    let problems = changed(|it| it[1].file_only = true).problems;
+    assert_eq!(problems, ["node 2 ignores the list of clients: it has security.file-only"]);
 }
 
 #[test]

@@ -1,0 +1,60 @@
+// The page with the clients and operators that the cluster admits.
+
+/** @import { Cluster } from "../cluster.js" */
+/** @import { Access } from "../types.js" */
+import { getFromNode, hasCode } from "../api.js";
+import { create, heading, notice, panel, placeholder, prose, soft, table } from "../elements.js";
+import { update } from "../update.js";
+
+/** @param {Access} access */
+function keysView({ keys }) {
+  const rows = keys.map((key, index) => ({
+    ...key,
+    isOld: key.from === "cluster" && keys[index + 1]?.name === key.name,
+  }));
+  return table(
+    [
+      { title: "Name", value: ({ name, isOld }) => [name, isOld && soft(" old key")] },
+      { title: "Rights", value: ({ rights }) => rights },
+      { title: "From", value: ({ from }) => from },
+      { title: "Added by", value: (key) => key["added-by"] ?? "" },
+      { title: "Public key", value: (key) => create("code", {}, key["public-key"]), style: "wide" },
+    ],
+    rows,
+    "The cluster admits nobody.",
+  );
+}
+
+/** @param {Access} access */
+function revokedView({ keys, revoked }) {
+  const admitted = new Set(keys.map(({ name }) => name));
+  const names = [...new Set(revoked.map(({ name }) => name))].filter((name) => !admitted.has(name));
+  return placeholder(names.length > 0 ? names.sort().join(", ") : "No name was revoked.");
+}
+
+/**
+ * @param {HTMLElement} main
+ * @param {Cluster} cluster
+ */
+export function openClients(main, cluster) {
+  const content = create("div");
+  main.append(heading("Clients", soft(prose("`quorate access` changes them"))), content);
+  return async () => {
+    /** @type {Access | null} */
+    const access = await getFromNode(cluster.readerId(), "/v1/access").catch((error) => {
+      if (hasCode(error, "access-refused")) return null;
+      throw error;
+    });
+    if (!access) {
+      update(content, panel(placeholder("This cluster has no identities, so it admits everybody.")));
+      return;
+    }
+    const fileOnly = "The node has `security.file-only`, and admits only its file `clients`.";
+    update(content, [
+      access["file-only"] && notice("warning", prose(fileOnly)),
+      panel(keysView(access)),
+      heading("Revoked"),
+      panel(revokedView(access)),
+    ]);
+  };
+}
