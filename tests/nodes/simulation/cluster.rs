@@ -457,6 +457,10 @@ impl Cluster {
         self.hosts().map(|(id, host)| (id, &host.group))
     }
 
+    pub fn invariants(&self) -> &Invariants {
+        &self.invariants
+    }
+
     pub fn is_running(&self, id: u64) -> bool {
         self.host(id).is_some()
     }

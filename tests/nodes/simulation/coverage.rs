@@ -12,7 +12,7 @@ pub const LINE: &str = "covered: ";
 pub struct Coverage(BTreeMap<String, u64>);
 
 /// Events with their smallest number in [`crate::simulation::MANY_SEEDS`] runs.
-const REQUIRED: [(&str, u64); 55] = [
+const REQUIRED: [(&str, u64); 58] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
     ("answered: fail", 100),
@@ -53,12 +53,15 @@ const REQUIRED: [(&str, u64); 55] = [
     ("module activated", 150),
     ("node stopped after its disk failed", 2),
     ("outcome unknown", 5),
+    ("power lost right after a confirmed revocation", 5),
     ("power lost right after a flush", 5),
     ("power lost right after a vote", 10),
     ("removed node stopped", 20),
     ("request delivered", 1_000),
     ("request delivered again", 50),
     ("request to a client sent again", 100),
+    ("revocation confirmed after a snapshot", 2),
+    ("revocation confirmed by all nodes", 2),
     ("session continued", 500),
     ("session continued by another process", 50),
     ("session expired", 5),

@@ -1,5 +1,6 @@
 //! Random faults of nodes, disks, clocks and the network.
 
+mod access;
 mod members;
 mod partitions;
 
@@ -16,6 +17,7 @@ use crate::simulation::deployments::VERSIONS;
 use crate::simulation::history::History;
 use crate::simulation::trace::{Party, Trace};
 use crate::simulation::workload::CLIENTS;
+use access::Revocation;
 use members::Change;
 use partitions::Shape;
 
@@ -68,12 +70,13 @@ enum Fault {
     ShiftClock,
     ShiftAllClocks,
     CopyNode,
+    Revoke(Revocation),
     SilenceClient,
     CutClients,
 }
 
 /// Random faults. A repeated fault is more likely.
-const RANDOM: [Fault; 60] = [
+const RANDOM: [Fault; 65] = [
     Fault::Partition(Shape::LeaderInMinority),
     Fault::Partition(Shape::LeaderInMajority),
     Fault::Partition(Shape::EachAlone),
@@ -132,6 +135,11 @@ const RANDOM: [Fault; 60] = [
     Fault::ShiftAllClocks,
     Fault::ShiftAllClocks,
     Fault::CopyNode,
+    Fault::Revoke(Revocation::LosePower),
+    Fault::Revoke(Revocation::LosePower),
+    Fault::Revoke(Revocation::WhileBehind),
+    Fault::Revoke(Revocation::Join),
+    Fault::Revoke(Revocation::Race),
     Fault::SilenceClient,
     Fault::CutClients,
 ];
@@ -167,6 +175,9 @@ impl Faults {
         let mut drifted = Instant::now();
         for fault in faults {
             self.wait(500, 3_000).await;
+            if self.below(3) == 0 {
+                self.revoke(cluster).await;
+            }
             if self.below(2) == 0 {
                 // The next fault occurs during or right after the deployment.
                 cluster.deploy(self.below(VERSIONS));
@@ -248,6 +259,7 @@ impl Faults {
                 let node = self.leader_or_any(cluster);
                 cluster.start_copy(node).await;
             }
+            Fault::Revoke(revocation) => Box::pin(self.revoke_with(revocation, cluster)).await,
             Fault::SilenceClient | Fault::CutClients => self.cut_clients(fault, cluster).await,
             Fault::TransferLeadership | Fault::StopNode | Fault::RollingRestart => {
                 self.stop_nodes(fault, cluster).await;

@@ -11,9 +11,11 @@
 //! | `memberships` | all nodes get the same membership from an entry | 6 |
 //! | | an id is never used with two data directories | |
 //! | | a removed node does not lead | 4.2 of the dissertation |
+//! | `access` | all nodes admit the same keys at an index, and a confirmed revocation is never undone | |
 //! | `replicated_time` | replicated time never goes back, and is not ahead of correct clocks | |
 //! | `sessions` | a session does not expire while a leader answers its keep-alives | |
 
+pub mod access;
 mod committed;
 mod election_safety;
 mod leader_completeness;
@@ -49,6 +51,7 @@ pub struct Invariants {
 
 #[derive(Default)]
 struct Seen {
+    access: access::Access,
     election_safety: election_safety::ElectionSafety,
     votes: votes::Votes,
     log_matching: log_matching::LogMatching,
@@ -97,6 +100,7 @@ impl Invariants {
         let consensus = group.consensus().clone();
         driver.task(self.clone().watch_leadership(id, consensus.clone()));
         driver.task(self.clone().watch_applied(id, group));
+        self.watch_access(driver, group);
         let (log, state) = (group.log().clone(), group.state().clone());
         driver.task(self.clone().watch_log(id, driver.clone(), consensus, log, state));
         let (this, failure) = (self.clone(), group.failure().clone());

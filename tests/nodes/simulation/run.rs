@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_core::query;
+use quorate_node::RaftGroup;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -125,6 +127,11 @@ async fn run_cluster(seed: u64, trace: Trace) -> String {
     wait_for_members(&mut cluster, &trace).await;
     let last = read_final_state(context, &trace, &mut ended, subscriber, watchers).await;
     wait_until_equal(&cluster, &invariants, &trace).await;
+    let version = |group: &RaftGroup| query::access_version(&*group.state().view()).ok();
+    let is_followed =
+        || cluster.running().all(|(_, it)| it.access().confirmed_version() == version(it));
+    let old = "liveness: a node does not confirm the newest list of clients";
+    require(&trace, Instant::now() + STEP_TIME_MAX, old, is_followed).await;
     if let Some(final_state) = &last {
         cluster.check_deployments(final_state.data_version);
     }

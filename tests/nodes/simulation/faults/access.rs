@@ -1,0 +1,128 @@
+//! Revocations of keys, and faults that could undo them.
+
+use std::time::Duration;
+
+use quorate_core::access::{AccessChange, ClientKey, RevokedKey, Rights};
+use quorate_core::query;
+use quorate_node::RaftGroup;
+use quorate_node::access::admitted;
+use tokio::time::{sleep, timeout};
+
+use super::members::Change;
+use super::{Faults, SLOW_SYNC_MAX};
+use crate::simulation::cluster::Cluster;
+use crate::simulation::invariants::access::file;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Revocation {
+    /// A node loses its power right after it has confirmed.
+    LosePower,
+    /// A node is down, and gets the revocation in a snapshot.
+    WhileBehind,
+    /// A node joins after all others have confirmed.
+    Join,
+    /// Two operators change the same version.
+    Race,
+}
+
+/// Time for a leader to acknowledge a change.
+const CHANGE_TIME: Duration = Duration::from_secs(2);
+/// Time for nodes to confirm. Another fault may keep them from it.
+const CONFIRM_TIME: Duration = Duration::from_secs(6);
+
+impl Faults {
+    pub(super) async fn revoke_with(&mut self, fault: Revocation, cluster: &mut Cluster) {
+        match fault {
+            Revocation::LosePower => {
+                let node = self.node(cluster);
+                let Some(version) = self.revoke(cluster).await else { return };
+                cluster.slow_disks(SLOW_SYNC_MAX);
+                if confirm(cluster, &[node], version).await {
+                    self.trace.count("power lost right after a confirmed revocation");
+                }
+                cluster.lose_power(node).await;
+                cluster.start(node).await;
+            }
+            Revocation::WhileBehind => {
+                let node = self.node(cluster);
+                cluster.kill(node).await;
+                self.wait(2_000, 4_000).await;
+                let Some(version) = self.revoke(cluster).await else { return };
+                self.wait(2_000, 6_000).await;
+                let needs_snapshot = cluster.needs_snapshot(node);
+                cluster.start(node).await;
+                if confirm(cluster, &[node], version).await && needs_snapshot {
+                    self.trace.count("revocation confirmed after a snapshot");
+                }
+            }
+            Revocation::Join => {
+                let Some(version) = self.revoke(cluster).await else { return };
+                if confirm(cluster, &cluster.ids(), version).await {
+                    self.trace.count("revocation confirmed by all nodes");
+                }
+                self.change_members(Change::Join, cluster).await;
+            }
+            Revocation::Race => {
+                let Some(leader) = leader(cluster) else { return };
+                let (one, other) = (self.plan_change(leader), self.plan_change(leader));
+                let both = futures::future::join(send(cluster, one), send(cluster, other));
+                if let (Some(_), Some(version)) = both.await {
+                    self.trace
+                        .violation(format_args!("access: two changes made version {version}"));
+                }
+            }
+        }
+    }
+
+    /// Revokes a key, and adds another one. Returns the new version if the leader acknowledges it.
+    pub(super) async fn revoke(&mut self, cluster: &Cluster) -> Option<u64> {
+        let change = self.plan_change(leader(cluster)?);
+        let version = send(cluster, change).await;
+        self.trace.event("operator", format_args!("revoked a key in version {version:?}"));
+        version
+    }
+
+    fn plan_change(&mut self, leader: &RaftGroup) -> AccessChange {
+        // The disk of the leader may have failed.
+        let list = query::access_list(&*leader.state().view()).unwrap_or_default();
+        let mut keys = admitted(&file(), &list);
+        let ClientKey { name, key, .. } = keys.swap_remove(self.below(keys.len() as u64) as usize);
+        let new = format!("client-{}", self.below(u64::MAX));
+        let added = ClientKey {
+            key: *blake3::hash(new.as_bytes()).as_bytes(),
+            name: new,
+            rights: Rights::Client,
+            added_by: "operator".to_owned(),
+        };
+        let (add, revoke) = (vec![added], vec![RevokedKey { name, key }]);
+        AccessChange { replaces: list.version, cluster_key: [0; 32], add, revoke }
+    }
+}
+
+fn leader(cluster: &Cluster) -> Option<&RaftGroup> {
+    let id = cluster.leader()?;
+    cluster.running().find(|(other, _)| *other == id).map(|(_, group)| group)
+}
+
+async fn send(cluster: &Cluster, change: AccessChange) -> Option<u64> {
+    let (leader, key, version) = (leader(cluster)?, change.revoke[0].key, change.replaces + 1);
+    // The compiler refuses deeper futures, so this one is boxed.
+    timeout(CHANGE_TIME, Box::pin(leader.change_access(change))).await.ok()?.ok()?;
+    let members = leader.consensus().members().into_keys().collect();
+    cluster.invariants().key_revoked(key, version, members);
+    Some(version)
+}
+
+/// Returns false if the nodes do not all confirm a version in time.
+async fn confirm(cluster: &Cluster, nodes: &[u64], version: u64) -> bool {
+    let has_confirmed = |(id, group): &(u64, &RaftGroup)| {
+        let (node, own) = (group.local_node().name().node, group.access().confirmed_version());
+        nodes.contains(id) && cluster.invariants().access_confirmed(node, own) >= version
+    };
+    let waiting = async {
+        while cluster.running().filter(has_confirmed).count() < nodes.len() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(CONFIRM_TIME, waiting).await.is_ok()
+}
