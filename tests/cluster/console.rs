@@ -19,7 +19,8 @@ fn in_repository(path: &str) -> PathBuf {
 async fn run_in_browser(scenario: &str, module: &str) {
     let environment = Environment::browser();
     let module = in_repository(&format!("modules/prebuilt/{module}.wasm")).display().to_string();
-    let settings = Settings { module: module.clone(), http: true, ..Settings::default() };
+    let secure = scenario == "clients";
+    let settings = Settings { module: module.clone(), secure, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let mut command = cluster.quorate_command(&["console", "--port", "0"]);
     let (console, mut output) = Process::with_output(&mut command);
@@ -60,6 +61,12 @@ async fn run_in_browser(scenario: &str, module: &str) {
 #[ignore = "soak"]
 async fn pages_show_and_change_the_cluster() {
     run_in_browser("pages", "kv").await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn page_of_clients_shows_a_revocation() {
+    run_in_browser("clients", "kv").await;
 }
 
 #[tokio::test]

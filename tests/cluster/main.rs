@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
+mod access;
 #[cfg(debug_assertions)]
 mod alerts;
 mod clients;

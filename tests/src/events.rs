@@ -69,6 +69,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Events<S> {
         Ok(serde_json::from_slice(&body)?)
     }
 
+    /// Reads the text up to the end of the stream.
+    ///
+    /// # Errors
+    /// Returns an error if the stream does not end before the deadline.
+    pub async fn rest(mut self) -> Result<String> {
+        let mut text = String::new();
+        tokio::time::timeout(DEADLINE, self.reader.read_to_string(&mut text)).await??;
+        Ok(text)
+    }
+
     /// Returns the next event, without comments.
     ///
     /// # Errors

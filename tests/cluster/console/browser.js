@@ -194,9 +194,22 @@ async function useSessions(page) {
   await see("No session matches.");
 }
 
+async function clients(page) {
+  const { open, row, see } = helpers(page);
+  await open("Clients");
+  await row(/billingcommand,queryfile/).waitFor();
+  await see("No name was revoked.");
+  await cluster("quorate", "access", "revoke", "billing");
+  await row("billing").waitFor({ state: "detached" });
+  await see(/^billing$/);
+  await picture(page, "clients");
+}
+
 async function pages(page) {
-  const { open, row } = helpers(page);
+  const { open, row, see } = helpers(page);
   for (const use of [useCluster, useCall, useData, useModules, useSessions]) await use(page);
+  await open("Clients");
+  await see("This cluster has no identities");
   await open("Limits");
   await row(/memory-max64 MiB/).waitFor();
   await picture(page, "limits");
@@ -296,7 +309,7 @@ async function incident(page) {
       if (!isOwn) problems.push(`request to ${request.url()}`);
     });
     await page.goto(address);
-    await { pages, incident }[process.argv[2]](page).catch(async (error) => {
+    await { pages, clients, incident }[process.argv[2]](page).catch(async (error) => {
       console.error(problems, await page.locator("body").innerText());
       throw error;
     });

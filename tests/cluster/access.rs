@@ -1,0 +1,270 @@
+//! `quorate access` on real processes.
+
+mod recovery;
+
+use std::fs;
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+
+use quorate_client::{Client, ClientBuilder, CurveTransport, Transport as _};
+use quorate_protocol::NodeId;
+use quorate_tests::{Cluster, DEADLINE, Settings, kv};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::live;
+
+async fn start(nodes: u16) -> Cluster {
+    let settings = Settings { nodes, secure: true, http: true, ..Settings::default() };
+    Cluster::start_with(settings).await.unwrap()
+}
+
+/// Returns a command line that runs in the directory of the cluster, with the identity at this path.
+fn command(cluster: &Cluster, identity: &str, line: &str) -> Command {
+    let mut command = cluster.quorate_command(&line.split(' ').collect::<Vec<_>>());
+    if !line.contains("--timeout") {
+        command.args(["--timeout", "60s"]);
+    }
+    command.current_dir(cluster.folder()).env("QUORATE_IDENTITY", identity);
+    command
+}
+
+fn run_as(cluster: &Cluster, identity: &str, line: &str) -> Output {
+    command(cluster, identity, line).output().unwrap()
+}
+
+fn run(cluster: &Cluster, line: &str) -> Output {
+    run_as(cluster, "keys/admin", line)
+}
+
+#[track_caller]
+fn succeeded(output: Output) -> String {
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[track_caller]
+fn assert_fails(output: &Output, code: i32, parts: &[&str]) {
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    assert!(parts.iter().all(|part| errors.contains(part)), "{parts:?} in {errors}");
+}
+
+/// Returns the rows of `quorate access list`, with single spaces.
+fn rows(cluster: &Cluster, identity: &str) -> Vec<String> {
+    let text = succeeded(run_as(cluster, identity, "access list"));
+    text.lines().skip(1).map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
+}
+
+fn transport(cluster: &Cluster, identity: &str) -> CurveTransport {
+    CurveTransport::from_folder(cluster.folder().join(identity)).unwrap()
+}
+
+fn client(cluster: &Cluster, identity: &str) -> ClientBuilder {
+    let client = Client::builder(cluster.endpoints()).transport(transport(cluster, identity));
+    client.connect_timeout(DEADLINE)
+}
+
+fn authorization(cluster: &Cluster, identity: &str) -> String {
+    let token = fs::read_to_string(cluster.folder().join(identity).join("token")).unwrap();
+    format!("Authorization: Bearer {}\r\n", token.trim())
+}
+
+/// Returns the HTTP status for a token. The path needs neither a leader nor a module.
+async fn http_status(cluster: &Cluster, node: NodeId, authorization: &str) -> Option<u16> {
+    cluster.post(node, "/v1/nothing", authorization, "").await.ok().map(|(status, _)| status)
+}
+
+/// Checks whether each running node admits an identity, over HTTP and over ZeroMQ.
+async fn assert_admitted(cluster: &Cluster, nodes: &[NodeId], identity: &str, expected: bool) {
+    for node in nodes {
+        let status = http_status(cluster, *node, &authorization(cluster, identity)).await;
+        assert_eq!(status, Some(if expected { 404 } else { 401 }), "{identity} at {node}");
+        let connected = transport(cluster, identity).connect(cluster.endpoint(*node)).await;
+        assert_eq!(connected.is_ok(), expected, "{identity} at {node}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revocation_ends_connections_and_streams_on_all_nodes() {
+    let cluster = start(3).await;
+    let nodes = cluster.ids();
+    let added = succeeded(run(&cluster, "access add shop --out shop"));
+    assert!(added.ends_with("admitted on nodes 1, 2 and 3\n"), "{added}");
+    assert_admitted(&cluster, &nodes, "shop", true).await;
+    let shop = client(&cluster, "shop").connect().await.unwrap();
+    shop.call_bytes(kv::set("a", "1")).await.unwrap();
+
+    let (key, mut sockets, mut streams) = (r#"{"key":"a"}"#, Vec::new(), Vec::new());
+    let [of_shop, of_billing] = ["shop", "keys/billing"].map(|it| authorization(&cluster, it));
+    for node in &nodes {
+        sockets.push(transport(&cluster, "shop").connect(cluster.endpoint(*node)).await.unwrap());
+        for path in ["/v1/live/get", "/v1/stream/watch"] {
+            streams.push(live::open(&cluster, *node, path, &of_shop, key).await);
+        }
+    }
+    assert!(streams.iter().all(|stream| stream.status == 200), "{streams:?}");
+    let mut bystander = live::open(&cluster, nodes[0], "/v1/live/get", &of_billing, key).await;
+
+    assert_eq!(succeeded(run(&cluster, "access revoke shop")), "revoked on nodes 1, 2 and 3\n");
+    let secret = r#"{"key":"a","value":"secret"}"#;
+    let (status, _) = cluster.post(nodes[0], "/v1/call/set", &of_billing, secret).await.unwrap();
+    assert_eq!(status, 200);
+    assert_admitted(&cluster, &nodes, "shop", false).await;
+    for mut socket in sockets {
+        assert_eq!(timeout(DEADLINE, socket.incoming.recv()).await, Ok(None));
+    }
+    for stream in streams {
+        let rest = stream.rest().await.unwrap();
+        assert!(!rest.contains("secret"), "{rest}");
+    }
+    while !bystander.next().await.unwrap().data.to_string().contains("secret") {}
+
+    // The name stays out, and so does the key.
+    assert_fails(&run(&cluster, "access add shop --out shop-2"), 1, &["--reuse-name"]);
+    assert!(!cluster.folder().join("shop-2").exists());
+    assert_fails(&run(&cluster, "access add shop --out shop --reuse-name"), 1, &["was revoked"]);
+    succeeded(run(&cluster, "access add shop --out shop-2 --query-only --reuse-name"));
+    assert_admitted(&cluster, &nodes, "shop", false).await;
+    let header = authorization(&cluster, "shop-2");
+    assert_eq!(cluster.post(nodes[1], "/v1/call/set", &header, secret).await.unwrap().0, 403);
+    assert_eq!(cluster.post(nodes[1], "/v1/query/get", &header, key).await.unwrap().0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
+    let cluster = start(1).await;
+    let nodes = cluster.ids();
+    let status = async || {
+        let (_, status) = cluster.get(nodes[0], "/v1/status").await.unwrap();
+        serde_json::from_str::<Value>(&status).unwrap()
+    };
+    let before = status().await;
+    let old = client(&cluster, "keys/billing").connect().await.unwrap();
+    let (session, secret) = old.session().unwrap();
+    assert_fails(&run(&cluster, "access revoke billing --old-key"), 1, &["only one key"]);
+    assert_fails(
+        &run(&cluster, "access rotate billing --out keys/billing"),
+        1,
+        &["identity-exists"],
+    );
+    for _ in 0..2 {
+        succeeded(run(&cluster, "access rotate billing --out new"));
+    }
+    assert_fails(&run(&cluster, "access rotate billing --out third"), 1, &["two keys already"]);
+    let listed = ["billing (old key) command,query cluster admin", "billing client cluster admin"];
+    assert_eq!(rows(&cluster, "keys/viewer")[1..3], listed);
+    old.call_bytes(kv::set("a", "1")).await.unwrap();
+
+    for _ in 0..2 {
+        succeeded(run(&cluster, "access revoke billing --old-key"));
+    }
+    assert_admitted(&cluster, &nodes, "keys/billing", false).await;
+    let new = client(&cluster, "new").resume(session, secret).connect().await.unwrap();
+    assert_eq!(new.session(), Some((session, secret)));
+    let after = status().await;
+    assert_eq!((&before["access-version"], &after["access-version"]), (&json!("0"), &json!("2")));
+    assert_eq!(before["clients-hash"], after["clients-hash"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn certificate_of_an_operator_ends_with_its_key() {
+    let cluster = start(1).await;
+    // The CURVE key of another operator finds the node, so that only the certificate is judged.
+    let assert_certificate_refused = |identity: &str| {
+        let folder = cluster.folder();
+        fs::copy(folder.join("keys/viewer/curve.key"), folder.join(identity).join("curve.key"))
+            .unwrap();
+        let output = run_as(&cluster, identity, "limits show");
+        assert_fails(&output, 1, &["not-allowed", "is not in the list of clients and operators"]);
+    };
+    assert_fails(&run(&cluster, "access revoke admin"), 1, &["could no longer change the cluster"]);
+    assert_fails(&run_as(&cluster, "keys/viewer", "access revoke billing"), 1, &["not-allowed"]);
+    assert_fails(&run(&cluster, "access add alice --ca keys"), 2, &["--operator"]);
+    succeeded(run(&cluster, "access add alice --operator --ca keys"));
+    succeeded(run(&cluster, "access add bob --viewer --ca keys"));
+    succeeded(run(&cluster, "identity renew keys"));
+    assert_fails(&run_as(&cluster, "keys/bob", "access revoke alice"), 1, &["may look"]);
+
+    assert_fails(&run(&cluster, "access rotate alice --out alice-2"), 2, &["--ca"]);
+    succeeded(run_as(&cluster, "keys/alice", "access rotate alice --ca keys --out alice-2"));
+    let revoke = "access revoke alice --old-key";
+    assert_fails(&run_as(&cluster, "keys/alice", revoke), 1, &["your new one"]);
+    succeeded(run_as(&cluster, "alice-2", revoke));
+    assert_certificate_refused("keys/alice");
+
+    succeeded(run_as(&cluster, "alice-2", "access revoke admin"));
+    succeeded(run_as(&cluster, "alice-2", "access add admin --out admin-2 --reuse-name"));
+    assert_certificate_refused("keys/admin");
+    let expected = [
+        "admin client cluster alice",
+        "alice operator cluster alice",
+        "billing command,query file",
+        "bob viewer cluster admin",
+        "viewer query file",
+    ];
+    assert_eq!(rows(&cluster, "keys/bob"), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operators_who_race_lose_no_change_and_no_key() {
+    let cluster = start(1).await;
+    let names = ["a", "b", "c", "d"].map(|name| format!("access add {name} --out {name}"));
+    let twins = ["one", "other"].map(|out| format!("access add twin --out {out}"));
+    let spawn = |line: &String| {
+        let mut command = command(&cluster, "keys/admin", line);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let running: Vec<_> = names.iter().chain(&twins).map(spawn).collect();
+    let outputs: Vec<_> = running.into_iter().map(|it| it.wait_with_output().unwrap()).collect();
+    for (name, output) in ["a", "b", "c", "d"].into_iter().zip(&outputs) {
+        assert!(output.status.success(), "{output:?}");
+        assert_admitted(&cluster, &cluster.ids(), name, true).await;
+    }
+    let (winner, loser) = if outputs[4].status.success() { ("one", 5) } else { ("other", 4) };
+    assert_fails(&outputs[loser], 1, &["admits twin already"]);
+    assert_admitted(&cluster, &cluster.ids(), winner, true).await;
+    // The directory of one client is not taken for another one.
+    assert_fails(&run(&cluster, "access add e --out a"), 1, &["identity-exists"]);
+    assert_admitted(&cluster, &cluster.ids(), "a", true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_command_goes_on_with_its_key() {
+    let cluster = start(1).await;
+    let key_file = cluster.folder().join("shop/curve.key");
+    let mut add = command(&cluster, "keys/admin", "access add shop --out shop");
+    let mut running = add.stdout(Stdio::null()).spawn().unwrap();
+    let written = async {
+        while !key_file.exists() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(DEADLINE, written).await.unwrap();
+    running.kill().unwrap();
+    running.wait().unwrap();
+    let key = fs::read_to_string(&key_file).unwrap();
+    succeeded(run(&cluster, "access add shop --out shop"));
+    assert_eq!(fs::read_to_string(&key_file).unwrap(), key);
+    assert_admitted(&cluster, &cluster.ids(), "shop", true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn imported_clients_no_longer_need_the_file() {
+    let mut cluster = start(1).await;
+    let node = cluster.ids()[0];
+    succeeded(run(&cluster, "access revoke viewer"));
+    for _ in 0..2 {
+        let imported = succeeded(run(&cluster, "access import keys/clients"));
+        assert!(imported.starts_with("imported 2 of 3 keys on node 1\nskipped"), "{imported}");
+    }
+    fs::write(cluster.folder().join("wrong"), "# header\nshop key\n").unwrap();
+    assert_fails(&run(&cluster, "access import wrong"), 2, &["wrong: line 2: 2 words"]);
+    cluster.stop_node(node).await.unwrap();
+    fs::write(cluster.keys().join("node-1/clients"), "# nobody\n").unwrap();
+    cluster.restart_node(node).unwrap();
+    cluster.wait_until_ready(node).await.unwrap();
+    assert_admitted(&cluster, &[node], "keys/billing", true).await;
+    let expected = ["admin command,query cluster admin", "billing command,query cluster admin"];
+    assert_eq!(rows(&cluster, "keys/admin"), expected);
+}

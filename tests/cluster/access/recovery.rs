@@ -1,0 +1,227 @@
+//! The list of clients when nodes fail, join, are restored, or have an older release.
+
+use std::fs;
+
+use quorate_protocol::NodeId;
+use quorate_tests::{
+    Cluster, Process, Profile, Settings, quorate_binary, released_binary, wait_for, wait_until,
+};
+
+use super::*;
+
+/// Waits until a node judges tokens. Until then, it must neither admit nor refuse anybody.
+async fn first_verdict(cluster: &Cluster, node: NodeId, identity: &str) -> u16 {
+    let header = authorization(cluster, identity);
+    let verdict = async {
+        loop {
+            match http_status(cluster, node, &header).await {
+                None | Some(503) => tokio::time::sleep(Duration::from_millis(1)).await,
+                Some(status) => return status,
+            }
+        }
+    };
+    timeout(DEADLINE, verdict).await.unwrap()
+}
+
+async fn restart(cluster: &mut Cluster, node: NodeId, change: impl FnOnce(&Cluster)) {
+    cluster.stop_node(node).await.unwrap();
+    change(cluster);
+    cluster.restart_node(node).unwrap();
+    // The operator of the tests may be revoked, so `/readyz` is no help.
+    first_verdict(cluster, node, "keys/billing").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn confirmed_change_outlives_a_crash_without_a_majority() {
+    let mut cluster = start(3).await;
+    succeeded(run(&cluster, "access add shop --out shop"));
+    succeeded(run(&cluster, "access revoke billing"));
+    for node in cluster.ids() {
+        cluster.kill_node(node).unwrap();
+    }
+    for (node, identity, expected) in
+        [(1, "keys/billing", 401), (2, "shop", 404), (3, "keys/billing", 401)]
+    {
+        let node = NodeId(node);
+        cluster.restart_node(node).unwrap();
+        assert_eq!(first_verdict(&cluster, node, identity).await, expected, "{node}");
+        assert_admitted(&cluster, &[node], "keys/billing", false).await;
+        cluster.kill_node(node).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn node_that_is_down_is_named_until_it_has_the_snapshot() {
+    let raft = "log-keep = \"1MiB\"".to_owned();
+    let settings = Settings { raft, secure: true, http: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let down = cluster.follower().await.unwrap();
+    cluster.kill_node(down).unwrap();
+    let named = format!("\n  node {down} ({}): ", cluster.admin_address(down));
+    let (add, revoke) = ("access add shop --out shop", "access revoke billing");
+    for line in [add, revoke, revoke] {
+        let output = run(&cluster, &format!("{line} --timeout 5s"));
+        assert_fails(&output, 5, &["access-unconfirmed", &named]);
+        assert_eq!(String::from_utf8_lossy(&output.stderr).matches("\n  node ").count(), 1);
+    }
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let revoked_at = cluster.status(leader).await.unwrap().applied_index;
+    let (shop, value) = (client(&cluster, "shop").connect().await.unwrap(), "x".repeat(8 << 10));
+    wait_until("the revocation is purged from the log", async || {
+        for _ in 0..200 {
+            shop.call_bytes(kv::set("a", &value)).await.unwrap();
+        }
+        let path = format!("/v1/log?from={revoked_at}");
+        cluster.get(leader, &path).await.is_ok_and(|(status, _)| status == 410)
+    })
+    .await;
+
+    cluster.restart_node(down).unwrap();
+    assert_eq!(succeeded(run(&cluster, revoke)), "revoked on nodes 1, 2 and 3\n");
+    succeeded(run(&cluster, add));
+    assert_admitted(&cluster, &cluster.ids(), "keys/billing", false).await;
+    assert_admitted(&cluster, &cluster.ids(), "shop", true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn name_in_the_file_of_one_node_is_revoked() {
+    let mut cluster = start(3).await;
+    let missed = cluster.follower().await.unwrap();
+    let file = cluster.keys().join(format!("node-{missed}/clients"));
+    succeeded(run(&cluster, "identity client keys bob"));
+    let with_bob = fs::read_to_string(&file).unwrap();
+    succeeded(run(&cluster, "identity remove keys bob"));
+    restart(&mut cluster, missed, |_| fs::write(&file, with_bob).unwrap()).await;
+    assert_admitted(&cluster, &[missed], "keys/bob", true).await;
+    assert_fails(&run(&cluster, "access revoke bobby"), 1, &["does not admit bobby"]);
+    succeeded(run(&cluster, "access revoke bob"));
+    assert_admitted(&cluster, &cluster.ids(), "keys/bob", false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn file_only_lets_an_operator_back_in() {
+    let mut cluster = start(1).await;
+    let (node, config) = (NodeId(1), cluster.folder().join("node-1.toml"));
+    succeeded(run(&cluster, "access add lost --operator --ca keys"));
+    succeeded(run_as(&cluster, "keys/lost", "access revoke admin"));
+    assert_fails(&run(&cluster, "access list"), 1, &["not-allowed"]);
+
+    let usual = fs::read_to_string(&config).unwrap();
+    let file_only = usual.replace("[security]\n", "[security]\nfile-only = true\n");
+    restart(&mut cluster, node, |_| fs::write(&config, file_only).unwrap()).await;
+    cluster.wait_until_ready(node).await.unwrap();
+    assert_admitted(&cluster, &[node], "keys/lost", false).await;
+    let status = run(&cluster, "cluster status");
+    assert!(status.status.code() == Some(5) && format!("{status:?}").contains("file-only"));
+    for line in ["access add rescue --operator --ca keys", "access revoke lost"] {
+        assert_fails(&run(&cluster, line), 5, &["node 1", "security.file-only"]);
+    }
+    restart(&mut cluster, node, |_| fs::write(&config, usual).unwrap()).await;
+    succeeded(run_as(&cluster, "keys/rescue", "access revoke lost"));
+    assert_admitted(&cluster, &[node], "keys/admin", false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn restore_shows_the_list_and_keeps_it_only_for_the_same_identities() {
+    let mut cluster = start(1).await;
+    let node = NodeId(1);
+    succeeded(run(&cluster, "access add vault --backup --ca keys"));
+    let mut backup = command(&cluster, "keys/vault", "backup run --to archive");
+    let (backup, _output) = Process::with_output(&mut backup);
+    let is_archived = |cluster: &Cluster| {
+        run(cluster, "backup history --from archive values a").stdout.contains(&b'\n')
+    };
+    wait_until("the archive has a snapshot", async || {
+        run(&cluster, "backup verify --from archive").status.success()
+    })
+    .await;
+    succeeded(run(&cluster, "access add shop --out shop"));
+    succeeded(run(&cluster, "access revoke billing"));
+    succeeded(run(&cluster, "call set key=a value=1"));
+    wait_until("the archive has the command", async || is_archived(&cluster)).await;
+    drop(backup);
+    succeeded(run(&cluster, "snapshot save saved"));
+    succeeded(run(&cluster, "access revoke shop"));
+
+    succeeded(run(&cluster, "identity new other --node 127.0.0.1"));
+    let other = "[node]\ndata-dir = 'copy'\n[security]\nidentity = 'other/node-1'\n";
+    fs::write(cluster.folder().join("other.toml"), other).unwrap();
+    for (option, expected) in [("", false), (" --with-access", true)] {
+        let line = format!("snapshot restore saved --config other.toml -o json{option}");
+        let restored: Value = serde_json::from_str(&succeeded(run(&cluster, &line))).unwrap();
+        assert_eq!(restored["access"]["kept"], expected, "{restored}");
+        fs::remove_dir_all(cluster.folder().join("copy")).unwrap();
+    }
+
+    for source in ["snapshot restore saved", "backup restore --from archive"] {
+        for (option, is_kept) in [("", true), (" --without-access", false)] {
+            restart(&mut cluster, node, |cluster| {
+                fs::remove_dir_all(cluster.data_dir(node)).unwrap();
+                let text =
+                    succeeded(run(cluster, &format!("{source} --config node-1.toml{option}")));
+                assert!(text.contains("\nshop "), "{text}");
+                assert_eq!(text.contains("they work again: billing"), !is_kept, "{text}");
+            })
+            .await;
+            assert_admitted(&cluster, &[node], "shop", is_kept).await;
+            assert_admitted(&cluster, &[node], "keys/billing", !is_kept).await;
+            cluster.wait_until_ready(node).await.unwrap();
+            succeeded(run(&cluster, "access revoke viewer"));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn repaired_cluster_keeps_the_list() {
+    let mut cluster = start(3).await;
+    succeeded(run(&cluster, "access add shop --out shop"));
+    succeeded(run(&cluster, "access revoke billing"));
+    for lost in [2, 3] {
+        cluster.kill_node(NodeId(lost)).unwrap();
+    }
+    let repair = "repair quorum --config node-1.toml --yes";
+    restart(&mut cluster, NodeId(1), |cluster| drop(succeeded(run(cluster, repair)))).await;
+    assert_admitted(&cluster, &[NodeId(1)], "shop", true).await;
+    assert_admitted(&cluster, &[NodeId(1)], "keys/billing", false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn node_of_the_last_release_is_named() {
+    let commit = include_str!("../../releases/0.1.2/commit");
+    let old = released_binary(commit.trim()).unwrap().expect("the history has the release");
+    let new = quorate_binary(Profile::current()).unwrap();
+    let settings = Settings { binary: Some(old), secure: true, http: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let run_new = |cluster: &Cluster, line: &str| {
+        let mut command = Command::new(&new);
+        command.args(line.split(' ')).current_dir(cluster.folder());
+        command.env("QUORATE_ENDPOINTS", cluster.endpoints().join(","));
+        command.env("QUORATE_IDENTITY", "keys/admin").output().unwrap()
+    };
+    let revoke = "access revoke billing --timeout 60s";
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let address = cluster.admin_address(leader).to_string();
+    assert_fails(&run_new(&cluster, revoke), 1, &["node-too-old", &address]);
+    for node in cluster.ids() {
+        cluster.stop_node(node).await.unwrap();
+        cluster.set_binary(node, &new);
+        cluster.restart_node(node).unwrap();
+        cluster.wait_until_ready(node).await.unwrap();
+        if node == NodeId(2) {
+            let leads = async || run_new(&cluster, "cluster lead 1").status.success().then_some(());
+            wait_for("node 1 leads", leads).await.unwrap();
+            assert_fails(&run_new(&cluster, revoke), 1, &["node-too-old", "node 3 has an older"]);
+            // Both releases hash the file in the same way.
+            wait_until("healthy", async || run_new(&cluster, "cluster status").status.success())
+                .await;
+        }
+    }
+    succeeded(run_new(&cluster, revoke));
+    assert_admitted(&cluster, &cluster.ids(), "keys/billing", false).await;
+}
