@@ -89,10 +89,12 @@ impl Invariants {
         let id = group.local_node().name().node;
         self.seen().access.started.insert(id);
         let (this, mut access, clock) = (self.clone(), group.access().clone(), driver.clone());
-        let state = group.state().clone();
+        let (state, local_node) = (group.state().clone(), group.local_node().clone());
         driver.task(async move {
             loop {
                 let followed = access.list.borrow_and_update().clone();
+                // A wiped node has no data to protect, and admits its file until it joins under a new id.
+                let followed = followed.filter(|_| local_node.cluster() != [0; 16]);
                 let result =
                     followed.map_or(Ok(()), |it| this.seen().access.observe_followed(id, &it));
                 this.report(result);
