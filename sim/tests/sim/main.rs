@@ -5,6 +5,8 @@
 mod checks;
 mod clients;
 mod compiled;
+mod messages;
+mod partitions;
 mod probe;
 mod random_modules;
 mod scripts;

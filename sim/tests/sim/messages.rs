@@ -1,0 +1,486 @@
+//! Messages between services: order, refusals, stops, restores, and the place of a partition.
+
+use quorate_guest::prelude::*;
+use quorate_guest::{Peer, Sender, partition_of};
+use quorate_sim::{Failure, Service, Services, Sim, StoppedPair};
+use serde_json::{Value, json};
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+struct Charge {
+    account: String,
+    cents: u64,
+}
+
+/// Billing refuses the multiples of this amount.
+const DECLINED: u64 = 5;
+/// The first version of billing traps at this amount.
+const TRAPS: u64 = 666;
+/// The shop cannot take this amount back.
+const NO_REFUND: u64 = 1000;
+/// The shop charges one cent instead of this amount.
+const RETRIED: u64 = 10_000;
+
+const CHARGES: Outbox<Charge> = Outbox::new("billing/charge").key("account").capacity(3000);
+const NOTES: Outbox<String> = Outbox::new("billing/note");
+const IDS: Sequence = Sequence::new("ids");
+/// The amounts that a module has handled, in order, each with a remark.
+const JOURNAL: Map<u64, (u64, String)> = Map::new("journal");
+
+fn record<M: Module>(cx: &mut Context<M>, cents: u64, remark: String) -> Result<()> {
+    let id = IDS.next(cx)?;
+    JOURNAL.insert(cx, &id, &(cents, remark))
+}
+
+fn journal(cx: &ReadContext) -> Result<Vec<(u64, String)>> {
+    JOURNAL.range::<u64>(cx, ..).map(|row| Ok(row?.1)).collect()
+}
+
+struct Shop;
+
+#[module(name = "shop", collections(IDS, JOURNAL))]
+impl Shop {
+    #[command]
+    fn buy(cx: &mut Context<Self>, account: String, amounts: Vec<u64>) -> Result<()> {
+        let charge = |cents| Charge { account: account.clone(), cents };
+        amounts.into_iter().try_for_each(|cents| CHARGES.send(cx, &charge(cents)))
+    }
+
+    #[command(users)]
+    fn note(cx: &mut Context<Self>, _sender: Sender, text: String) -> Result<()> {
+        NOTES.send(cx, &text)
+    }
+
+    #[query(public)]
+    fn refunds(cx: &ReadContext) -> Result<Vec<(u64, String)>> {
+        journal(cx)
+    }
+
+    #[refused(CHARGES)]
+    fn declined(cx: &mut Context<Self>, charge: Charge, error: Error) -> Result<()> {
+        let remark = error.name().map_or_else(|| error.message().to_owned(), str::to_owned);
+        record(cx, charge.cents, remark)?;
+        match charge.cents {
+            NO_REFUND => Err(Error::new(9, "no refund")),
+            RETRIED => CHARGES.send(cx, &Charge { cents: 1, ..charge }),
+            _ => Ok(()),
+        }
+    }
+
+    #[refused(NOTES)]
+    fn note_refused(cx: &mut Context<Self>, text: String) -> Result<()> {
+        record(cx, 0, text)
+    }
+}
+
+#[derive(Debug, ModuleError)]
+enum BillingError {
+    #[error(code = 1, "{cents} are declined")]
+    Declined { cents: u64 },
+}
+
+fn charge<M: Module>(cx: &mut Context<M>, from: &Peer, cents: u64) -> Result<()> {
+    record(cx, cents, from.service.clone())?;
+    if cents.is_multiple_of(DECLINED) {
+        Err(BillingError::Declined { cents }.into())
+    } else {
+        Ok(())
+    }
+}
+
+struct Billing;
+
+#[module(name = "billing", collections(IDS, JOURNAL), error = BillingError)]
+impl Billing {
+    #[message(from = "shop", key = account)]
+    fn charge(cx: &mut Context<Self>, from: &Peer, message: Charge) -> Result<()> {
+        assert_ne!(message.cents, TRAPS, "a bug");
+        charge(cx, from, message.cents)
+    }
+
+    #[command(key = order.account)]
+    fn new_id(cx: &mut Context<Self>, order: Charge) -> Result<u64> {
+        drop(order);
+        IDS.next(cx)
+    }
+
+    #[query]
+    fn charges(cx: &ReadContext) -> Result<Vec<(u64, String)>> {
+        journal(cx)
+    }
+}
+
+/// Has no bug, takes notes, and accepts another sender.
+struct Corrected;
+
+#[module(name = "billing", collections(IDS, JOURNAL), error = BillingError, relay = "courier")]
+impl Corrected {
+    #[message(from = "shop", from = "outlet", key = account)]
+    fn charge(cx: &mut Context<Self>, from: &Peer, message: Charge) -> Result<()> {
+        charge(cx, from, message.cents)
+    }
+
+    #[message(from = "shop")]
+    fn note(cx: &mut Context<Self>, text: String) -> Result<()> {
+        record(cx, 0, text)
+    }
+
+    #[query]
+    fn taken(cx: &ReadContext) -> Result<Vec<(u64, String)>> {
+        journal(cx)
+    }
+}
+
+/// A shop, and billing with one partition.
+struct World {
+    services: Services,
+    shop: Service<Shop>,
+    billing: Service<Billing>,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        Self::with_partitions(seed, 1)
+    }
+
+    fn with_partitions(seed: u64, count: u32) -> Self {
+        let mut services = Services::new(seed);
+        let shop = services.add("shop", 1, Sim::native::<Shop>);
+        let billing = services.add("billing", count, Sim::native::<Billing>);
+        Self { services, shop, billing }
+    }
+
+    fn buy(&mut self, amounts: &[u64]) {
+        self.services.of(&self.shop).buy("alice", amounts.to_vec()).unwrap();
+    }
+
+    fn carry(&mut self, amounts: &[u64]) {
+        self.buy(amounts);
+        self.services.deliver().unwrap();
+    }
+
+    #[track_caller]
+    fn stops(&mut self, reason: &str) -> StoppedPair {
+        let pair = *self.services.deliver().unwrap_err();
+        assert!(pair.reason.contains(reason), "{pair}");
+        pair
+    }
+
+    fn charged(&mut self, partition: u32) -> Vec<u64> {
+        amounts(self.services.partition(&self.billing, partition).charges())
+    }
+
+    fn refunded(&mut self) -> Vec<u64> {
+        amounts(self.services.of(&self.shop).refunds())
+    }
+
+    /// Deploys [`Corrected`], and returns the amounts of a partition after all messages.
+    fn correct(mut self, partition: u32) -> Vec<u64> {
+        let upgrade = |sim: Sim<Billing>| sim.upgrade_to::<Corrected>(b"").unwrap();
+        let billing = self.services.upgrade(self.billing, upgrade);
+        assert_eq!((self.services.deliver(), self.services.waiting()), (Ok(()), 0));
+        amounts(self.services.partition(&billing, partition).taken())
+    }
+}
+
+fn amounts(journal: Result<Vec<(u64, String)>, Failure>) -> Vec<u64> {
+    journal.unwrap().into_iter().map(|(cents, _)| cents).collect()
+}
+
+/// Sends a reserved command as a client without a name.
+fn command<M>(sim: &mut Sim<M>, json: &Value) -> Result<Value, Failure> {
+    let response = sim.machine().command_without_session(json.to_string().as_bytes()).unwrap();
+    response.map(|json| serde_json::from_slice(&json).unwrap())
+}
+
+fn query<M>(sim: &mut Sim<M>, json: &Value) -> Value {
+    serde_json::from_slice(&sim.query_bytes(json.to_string().as_bytes()).unwrap()).unwrap()
+}
+
+fn code<T: std::fmt::Debug>(result: Result<T, Failure>) -> u32 {
+    result.unwrap_err().code().unwrap()
+}
+
+fn place(partition: u32, count: u32) -> Value {
+    json!({ "quorate.place": { "service": "billing", "partition": partition, "count": count } })
+}
+
+#[test]
+fn messages_and_refusals_arrive_once_and_in_order() {
+    for seed in 0..20 {
+        let mut world = World::with_partitions(seed, 4);
+        for cents in 1..=30 {
+            world.buy(&[cents]);
+            world.services.run(12);
+        }
+        world.services.deliver().unwrap();
+        let (refused, taken): (Vec<_>, Vec<_>) = (1..=30).partition(|cents| cents % DECLINED == 0);
+        assert_eq!(world.charged(partition_of("alice", 4)), taken, "seed {seed}");
+        assert_eq!(world.refunded(), refused, "seed {seed}");
+    }
+}
+
+#[test]
+fn handlers_get_the_sender_and_the_error_and_can_send_again() {
+    let mut world = World::new(0);
+    world.carry(&[RETRIED, 2]);
+    let World { services, shop, billing } = &mut world;
+    assert_eq!(services.of(shop).refunds().unwrap(), [(RETRIED, "declined".to_owned())]);
+    let charges = services.of(billing).charges().unwrap();
+    assert_eq!(charges, [(2, "shop".to_owned()), (1, "shop".to_owned())]);
+    let stored = services.partition(shop, 1).state();
+    let is_left = |key: &Vec<u8>| key.starts_with(b"billing/") || key.starts_with(b"quorate.queue");
+    assert!(!stored.keys().any(is_left));
+}
+
+#[test]
+fn batches_shrink_to_the_limits_of_both_sides() {
+    let mut world = World::new(0);
+    let sent: Vec<_> = (1..=1300).filter(|cents| ![TRAPS, NO_REFUND].contains(cents)).collect();
+    world.buy(&sent);
+    let World { services, shop, billing } = &mut world;
+    services.partition(billing, 1).set_limits(|it| it.module.write_bytes_max = 64 << 10);
+    services.partition(shop, 1).set_limits(|it| it.module.write_bytes_max = 64 << 10);
+    world.services.deliver().unwrap();
+    let (refused, taken): (Vec<_>, Vec<_>) = sent.iter().partition(|cents| *cents % DECLINED == 0);
+    assert_eq!((world.charged(1), world.refunded()), (taken, refused));
+}
+
+#[test]
+fn full_outbox_fails_the_whole_command() {
+    let mut world = World::new(0);
+    world.buy(&[1; 2999]);
+    assert_eq!(code(world.services.of(&world.shop).buy("alice", vec![1, 1])), Error::OUTBOX_FULL);
+    assert_eq!(world.services.waiting(), 2999);
+    let large = world.services.of(&world.shop).note("x".repeat(128 << 10));
+    assert_eq!(code(large), Error::VALUE_TOO_LARGE);
+}
+
+#[test]
+fn trap_stops_only_its_pair_until_a_deployment() {
+    let mut world = World::with_partitions(0, 4);
+    world.buy(&[1, 2, TRAPS, 3]);
+    world.services.of(&world.shop).buy("carol", vec![7]).unwrap();
+    let pair = world.stops("billing 3 of 4 traps at message 3 (charge): trap panicked");
+    assert_eq!((pair.to.partition, pair.next, pair.waiting), (3, 3, 2));
+    assert_eq!((world.charged(3), world.charged(2)), (vec![1, 2], vec![7]));
+    assert_eq!(world.correct(3), [1, 2, TRAPS, 3]);
+}
+
+#[test]
+fn unknown_message_and_unknown_sender_stop_until_a_deployment() {
+    let mut world = World::new(0);
+    world.buy(&[1]);
+    world.services.of(&world.shop).note("hello").unwrap();
+    world.buy(&[2]);
+    world.stops("cannot take message 2 (note): the module has no handler");
+    assert_eq!(world.correct(1), [1, 0, 2]);
+
+    let mut world = World::new(0);
+    let outlet = world.services.add("outlet", 1, Sim::native::<Shop>);
+    world.services.of(&outlet).buy("alice", vec![1]).unwrap();
+    world.buy(&[2]);
+    world.stops("does not accept the sender outlet");
+    assert_eq!(world.correct(1), [2, 1]);
+}
+
+#[test]
+fn unreadable_and_misplaced_messages_are_not_taken() {
+    let mut world = World::with_partitions(0, 4);
+    let billing = world.services.partition(&world.billing, 1);
+    let mut deliver = |to: Value, body: Value| {
+        let delivery = json!({
+            "from": { "service": "shop", "partition": 1 }, "to": to["quorate.place"],
+            "after": { "number": 0, "mark": "", "refused": 0 }, "skip": 0, "return": 0,
+            "messages": [{ "name": "charge", "mark": "a", "time": 1, "body": body }],
+        });
+        command(billing, &json!({ "quorate.deliver": delivery }))
+    };
+    let charge = json!({ "account": "alice", "cents": 1 });
+    assert_eq!(code(deliver(place(3, 4), charge.clone())), Error::WRONG_PLACE);
+    for (body, reason) in [(json!(7), "it is unreadable"), (charge, "belongs to partition 3 of 4")]
+    {
+        let response = deliver(place(1, 4), body).unwrap();
+        assert!(response["stopped"].as_str().unwrap().contains(reason), "{response}");
+        assert_eq!(response["receipt"]["last"]["number"], 0);
+    }
+}
+
+#[test]
+fn operator_skips_or_returns_a_message() {
+    let mut world = World::new(0);
+    world.buy(&[TRAPS, 1, TRAPS, NO_REFUND, 2]);
+    let pair = world.stops("traps at message 1");
+    assert_eq!(code(world.services.resume(&pair)), Error::WRONG_PAIR_STATE);
+    world.services.skip_first(&pair).unwrap();
+    let second = world.stops("traps at message 3");
+    // The same command again does not drop another message.
+    world.services.skip_first(&pair).unwrap();
+    world.services.return_first(&second).unwrap();
+    let third = world.stops("cannot handle the refusal of message 4 (charge): no refund");
+    assert_eq!(world.refunded(), [TRAPS]);
+    world.services.skip_first(&third).unwrap();
+    world.services.deliver().unwrap();
+    let refunds = world.services.of(&world.shop).refunds().unwrap();
+    assert_eq!(refunds, [(TRAPS, "an operator has returned the message".to_owned())]);
+    assert_eq!(world.charged(1), [1, 2]);
+}
+
+#[test]
+fn messages_wait_for_a_service_that_does_not_exist_yet() {
+    let mut services = Services::new(0);
+    let shop = services.add("shop", 1, Sim::native::<Shop>);
+    services.of(&shop).buy("alice", vec![1, 2]).unwrap();
+    let pair = services.deliver().unwrap_err();
+    assert_eq!(pair.reason, "the relay knows no service billing");
+    services.return_first(&pair).unwrap();
+    assert_eq!(amounts(services.of(&shop).refunds()), [1]);
+    let billing = services.add("billing", 2, Sim::native::<Billing>);
+    services.deliver().unwrap();
+    assert_eq!(amounts(services.partition(&billing, 1).charges()), [2]);
+}
+
+#[test]
+fn restored_receiver_stops_the_pair() {
+    for waiting in [&[][..], &[3, 4]] {
+        let mut world = World::new(0);
+        world.carry(&[1]);
+        let backup = world.services.back_up(&world.billing, 1);
+        world.carry(&[2]);
+        world.services.restore(&backup);
+        world.buy(waiting);
+        let pair = world.stops("the receiver was restored");
+        assert_eq!(world.charged(1), [1]);
+        world.services.resume(&pair).unwrap();
+        world.carry(&[DECLINED, 6]);
+        assert_eq!(world.charged(1), [&[1], waiting, &[6]].concat());
+        assert_eq!(world.refunded(), [DECLINED]);
+        // The same backup again.
+        world.services.restore(&backup);
+        world.stops("the receiver was restored");
+    }
+}
+
+#[test]
+fn restored_sender_stops_the_pair() {
+    for before in [&[][..], &[1]] {
+        for waiting in [&[][..], &[2], &[2, 3], &[7, 8], &[2, 3, 4]] {
+            let mut world = World::new(0);
+            world.carry(before);
+            let backup = world.services.back_up(&world.shop, 1);
+            world.carry(&[2, 3]);
+            world.services.restore(&backup);
+            world.buy(waiting);
+            let pair = world.stops("was restored from an older backup");
+            assert_eq!(world.charged(1), [before, &[2, 3]].concat());
+            world.services.resume(&pair).unwrap();
+            world.carry(&[9]);
+            assert_eq!(world.charged(1), [before, &[2, 3], waiting, &[9]].concat());
+        }
+    }
+}
+
+#[test]
+fn restored_sender_gets_its_refusals_again_or_stops() {
+    let mut world = World::new(0);
+    world.buy(&[1, DECLINED]);
+    let backup = world.services.back_up(&world.shop, 1);
+    world.carry(&[]);
+    world.services.restore(&backup);
+    world.carry(&[]);
+    assert_eq!((world.charged(1), world.refunded()), (vec![1], vec![DECLINED]));
+    // With the next batch, the receiver forgets the refusal.
+    world.carry(&[2]);
+    world.services.restore(&backup);
+    world.stops("the sender was restored");
+}
+
+#[test]
+fn status_shows_the_number_and_age_of_waiting_messages() {
+    let mut world = World::new(0);
+    world.carry(&[1]);
+    world.buy(&[2]);
+    let sent = world.services.partition(&world.shop, 1).time().as_micros();
+    world.buy(&[3]);
+    let shop = world.services.partition(&world.shop, 1);
+    let pair = &query(shop, &json!({ "quorate.outbox": null }))["pairs"][1];
+    assert_eq!((&pair["service"], &pair["partition"]), (&json!("billing"), &json!(1)));
+    assert_eq!((&pair["waiting"], &pair["since"]), (&json!(2), &json!(sent)));
+}
+
+#[test]
+fn only_the_relay_carries_messages() {
+    let route = br#"{"quorate.route":{"service":"billing","count":1,"limit":1}}"#;
+    let batch = br#" { "quorate.batch":{"service":"billing","partition":1,"limit":1}}"#;
+    let mut shop = Sim::native::<Shop>();
+    let [relay, other] = ["relay", "other"].map(|name| shop.session(&[("quorate.client", name)]));
+    assert!(shop.call_bytes(relay, route).is_ok());
+    assert!(shop.call_bytes(other, route).unwrap_err().is_forbidden());
+    let machine = shop.machine();
+    assert!(machine.query(Some(relay), batch).unwrap().is_ok());
+    assert!(machine.query(Some(other), batch).unwrap().unwrap_err().is_forbidden());
+    let (ann, status) = (&"ann".into(), br#"{"quorate.outbox":null}"#);
+    assert!(machine.query(Some(other), status).unwrap().is_ok());
+    assert!(machine.command_as(ann, route).unwrap().unwrap_err().is_forbidden());
+    assert!(machine.query_as(ann, status).unwrap().unwrap_err().is_forbidden());
+    assert!(machine.query_as_visitor(status).unwrap().is_err());
+
+    let mut billing = Sim::native::<Corrected>();
+    let [relay, own] = ["relay", "courier"].map(|it| billing.session(&[("quorate.client", it)]));
+    assert!(billing.call_bytes(relay, route).unwrap_err().is_forbidden());
+    assert!(billing.call_bytes(own, route).is_ok());
+}
+
+#[test]
+fn place_is_set_once_and_only_before_keyed_data() {
+    let order = |account: &str| Charge { account: account.to_owned(), cents: 1 };
+    let mut sim = Sim::native::<Billing>();
+    assert_eq!(query(&mut sim, &json!({ "quorate.place": null })), Value::Null);
+    for (partition, count) in [(0, 4), (5, 4), (1, 65)] {
+        assert_eq!(code(command(&mut sim, &place(partition, count))), Error::WRONG_PLACE);
+    }
+    for _ in 0..2 {
+        assert_eq!(command(&mut sim, &place(2, 4)), Ok(Value::Null));
+    }
+    assert_eq!(code(command(&mut sim, &place(3, 4))), Error::WRONG_PLACE);
+    assert_eq!(query(&mut sim, &json!({ "quorate.place": null })), place(2, 4)["quorate.place"]);
+    let Err(Failure::Error(error)) = sim.new_id(order("alice")) else { panic!("no error") };
+    assert_eq!(error.message(), "the key belongs to partition 3 of 4, and this is billing 2 of 4");
+    for _ in 0..10 {
+        assert_eq!(partition_of(&sim.new_id(order("carol")).unwrap().to_string(), 4), 2);
+    }
+
+    let mut used = Sim::native::<Billing>();
+    assert_eq!(used.new_id(order("alice")), Ok(1));
+    assert_eq!(code(command(&mut used, &place(2, 4))), Error::WRONG_PLACE);
+    assert_eq!(command(&mut used, &place(1, 1)), Ok(Value::Null));
+}
+
+const RETYPED: Outbox<u64> = Outbox::new("billing/charge");
+
+/// A shop whose charges have another type.
+struct Retyped;
+
+#[module(name = "shop", collections(IDS, JOURNAL))]
+impl Retyped {
+    #[refused(RETYPED)]
+    fn declined(_cx: &mut Context<Self>) -> Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+#[should_panic(expected = "cannot read the data: malformed state in \"billing/charge\"")]
+fn deployment_checks_the_types_of_waiting_messages() {
+    let mut shop = Sim::native::<Shop>();
+    shop.buy("alice", vec![1]).unwrap();
+    drop(shop.upgrade_to::<Retyped>(b""));
+}
+
+#[test]
+fn message_can_change_its_type_once_none_waits() {
+    let mut world = World::new(0);
+    world.carry(&[1]);
+    let World { mut services, shop, .. } = world;
+    services.upgrade(shop, |sim| sim.upgrade_to::<Retyped>(b"").unwrap());
+    assert_eq!(services.deliver(), Ok(()));
+}
