@@ -36,7 +36,8 @@ export class Cluster {
       const report = await getStatus();
       this.#nodes = nodesOf(report, this.#nodes);
       [this.#report, this.failure, this.checkedAt] = [report, null, Date.now()];
-      this.name = this.#nodes.find((node) => node.status)?.status?.["cluster-name"] ?? this.name;
+      const own = this.#nodes.find((node) => node.status)?.status?.["cluster-name"];
+      this.name = report.service ?? own ?? this.name;
     } catch (error) {
       [this.#report, this.failure] = [null, messageOf(error)];
     }

@@ -4,6 +4,8 @@
 /** The report of `quorate cluster status`. */
 export interface Report {
   healthy: boolean;
+  /** The name from `--service`, with the partition. */
+  service?: string;
   leader?: string;
   problems: string[];
   notes: string[];

@@ -164,7 +164,11 @@ impl Console<'_> {
         let deadline = Instant::now() + self.options.timeout.min(STATUS_TIME_MAX);
         let report = ClusterReport::ask(self.options, deadline).await?;
         self.members.replace(report.addresses());
-        Ok(json!(report))
+        let mut status = json!(report);
+        if let Some(place) = self.options.place() {
+            status["service"] = place.to_string().into();
+        }
+        Ok(status)
     }
 
     /// Passes a request on to the admin API of a node. `path` begins with its id.

@@ -6,6 +6,7 @@ dpkg -i quorate_0.1.3_amd64.deb
 quorate version
 man quorate-cluster-status | grep 'quorate cluster status -o json'
 systemd-analyze verify quorate.service quorate-backup.service quorate-backup-verify.timer
+systemd-analyze verify quorate@a.service quorate-backup@a.service quorate-backup-verify@a.timer
 grep -q usr/bin/quorate /var/lib/dpkg/info/quorate.md5sums
 [ -z "$(dpkg --verify quorate)" ]
 
