@@ -6,6 +6,8 @@ mod cluster;
 mod history;
 mod http_port;
 mod input;
+mod layout;
+mod messages;
 mod module_log;
 mod rust_project;
 mod seed;
@@ -21,6 +23,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use clap::builder::ArgPredicate;
+use futures::future::{join_all, try_join_all};
 use quorate_node::config::{BindAddress, Config, Endpoint, ModuleSource, Peers};
 use quorate_raft::network::tls::node_name;
 use tokio::time::Instant;
@@ -28,10 +32,11 @@ use tokio::time::Instant;
 use self::cluster::Cluster;
 use self::history::History;
 use self::input::Input;
+use self::layout::ClusterPlan;
 use self::rust_project::RustProject;
 use self::seed::Seed;
 use self::typescript_project::TypeScriptProject;
-use self::watch::Watch;
+use self::watch::{Target, Watch, Workshop};
 use self::worker::{Worker, WorkerFiles};
 use crate::client::admin_api::AdminClient;
 use crate::client::identity;
@@ -42,6 +47,7 @@ use crate::local_node::runtime::{reusing_compiler, run_nodes};
 use crate::module_crate::{CrateArgs, enclosing_project};
 use crate::module_file::admission::engine;
 use crate::options::GlobalArgs;
+use crate::services::Services;
 use crate::terminal::escape::one_line;
 use crate::terminal::output::{log_to_stderr_with, print};
 use crate::terminal::signals::Signals;
@@ -61,10 +67,15 @@ the data, and the clients that Cargo.toml or package.json names are generated ag
 (docs/call/typed-clients.md). The worker that they name runs too (docs/build/jobs.md). If the data
 does not fit the new code, the command offers to start empty; --yes accepts that in advance.
 
+With directories or --partitions, each directory is a service, and a relay carries their messages.
+The command writes services.toml, so `quorate --service NAME` works here (docs/build/testing.md).
+
 Examples:
   quorate dev
   quorate dev --watch
   quorate dev --watch --seed seed.jsonl
+  quorate dev --watch orders billing
+  quorate dev --watch --partitions 4
   quorate dev --nodes 1 --module ./mine.wasm
   quorate dev --client-port 7500 --data-dir ./data";
 
@@ -75,11 +86,20 @@ const HTTP_PORT_OFFSET: u16 = 50;
 /// The quick builds of `--watch` in Rust use two to three times the fuel of a build for production.
 const WATCH_FUEL_FACTOR: u64 = 4;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[cfg_attr(test, derive(Default))]
 pub(crate) struct DevArgs {
-    /// Number of nodes
+    /// With --watch: projects to run as services, by default with the names of their directories
+    #[arg(value_name = "[NAME=]DIR", requires = "watch", conflicts_with_all = ["secure", "module"])]
+    pub(crate) directories: Vec<String>,
+    /// With --watch: number of partitions; with several services, repeat it as NAME=N
+    #[arg(long, value_name = "[NAME=]N", value_parser = layout::parse_partitions)]
+    #[arg(requires = "watch", conflicts_with_all = ["secure", "module"])]
+    pub(crate) partitions: Vec<(Option<String>, u32)>,
+    /// Number of nodes; with directories or --partitions, it is for each cluster, and 1 by default
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(default_value_if("directories", ArgPredicate::IsPresent, "1"))]
+    #[arg(default_value_if("partitions", ArgPredicate::IsPresent, "1"))]
     pub(crate) nodes: u16,
     /// Client port of the first node; the other ports follow it, and its HTTP port is 50 higher
     #[arg(long, value_name = "PORT", default_value_t = 7400)]
@@ -106,17 +126,31 @@ pub(crate) struct DevArgs {
     /// With --watch: do not download a compiler or crates
     #[arg(long, requires = "watch")]
     pub(crate) offline: bool,
+    /// The first HTTP port of one of several clusters.
+    #[arg(skip)]
+    http_port: Option<u16>,
+    /// The directory of one of several services.
+    #[arg(skip)]
+    project: Option<PathBuf>,
 }
 
 impl DevArgs {
     /// Returns the printed HTTP address for 1, and that of the node for other ids.
     fn http_address(&self, id: u16) -> SocketAddr {
-        loopback(self.client_port + HTTP_PORT_OFFSET + (id - 1))
+        loopback(self.http_port.unwrap_or(self.client_port + HTTP_PORT_OFFSET) + (id - 1))
+    }
+
+    fn project(&self) -> &Path {
+        self.project.as_deref().unwrap_or_else(|| Path::new("."))
     }
 
     fn watched_module(&self) -> Option<CrateArgs> {
-        let package = self.package.clone();
-        self.watch.then(|| CrateArgs { dir: ".".into(), package, offline: self.offline })
+        let (dir, package) = (self.project().to_owned(), self.package.clone());
+        self.watch.then_some(CrateArgs { dir, package, offline: self.offline })
+    }
+
+    fn runs_services(&self) -> bool {
+        !self.directories.is_empty() || !self.partitions.is_empty()
     }
 }
 
@@ -128,6 +162,11 @@ enum WatchedProject {
 pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
     // The loop prints the module's log itself, and not once for each node.
     log_to_stderr_with(options, if args.watch { "guest=off" } else { "" });
+    if options.partition.is_some() {
+        return Err(CliError::input("--partition chooses a running cluster")
+            .hint("--partitions N starts several"));
+    }
+    let services_file = args.runs_services().then(|| layout::services_file(options)).transpose()?;
     if let Some(ModuleSource::File(module)) = &args.module {
         // Otherwise, each node would report the same error.
         let readable = fs::File::open(module);
@@ -146,13 +185,14 @@ pub(crate) fn run(args: &DevArgs, options: &GlobalArgs) -> Result {
             temporary.path()
         }
     };
+    let plans = layout::plan(args, data)?;
     if args.secure {
         std::fs::create_dir_all(data).map_err(|error| {
             CliError::host(format!("cannot create {}: {error}", data.display()))
         })?;
         make_keys(&data.join(KEYS), args.nodes)?;
     }
-    run_nodes(run_cluster(args, data, options))
+    run_nodes(run_clusters(&plans, services_file, args, options))
 }
 
 /// Makes the keys of the nodes and of an operator, unless an earlier run has made them.
@@ -165,44 +205,66 @@ fn make_keys(folder: &Path, nodes: u16) -> Result<()> {
     (1..=nodes).try_for_each(|id| keys.add_node(u64::from(id), "127.0.0.1", None).map(drop))
 }
 
-async fn run_cluster(args: &DevArgs, data: &Path, options: &GlobalArgs) -> Result {
+async fn run_clusters(
+    plans: &[Vec<ClusterPlan>],
+    services_file: Option<PathBuf>,
+    args: &DevArgs,
+    options: &GlobalArgs,
+) -> Result {
     let mut signals = Signals::new()?;
-    let compiler = reusing_compiler().shared();
-    let mut project = None;
-    if let Some(module) = args.watched_module() {
-        let engine = engine()?.with_compiler(compiler.clone());
-        project = Some(if typescript::is_project(&module) {
-            WatchedProject::TypeScript(Box::new(TypeScriptProject::new(engine)))
-        } else {
-            WatchedProject::Rust(RustProject::new(module, engine, options.is_colored())?)
-        });
+    let (mut projects, mut clusters) = (Vec::new(), Vec::new());
+    for partitions in plans {
+        let compiler = reusing_compiler().shared();
+        if let Some(module) = partitions[0].args.watched_module() {
+            let engine = engine()?.with_compiler(compiler.clone());
+            projects.push(if typescript::is_project(&module) {
+                WatchedProject::TypeScript(Box::new(TypeScriptProject::new(module.dir, engine)))
+            } else {
+                WatchedProject::Rust(RustProject::new(module, engine, options.is_colored())?)
+            });
+        }
+        clusters.extend(partitions.iter().map(|plan| Cluster::new(plan, compiler.clone())));
     }
-    let mut cluster = Cluster::new(args, data, compiler);
-    let served = Box::pin(serve(&mut cluster, project, &mut signals, args, data, options)).await;
-    cluster.shut_down().await?;
+    let served = serve(&mut clusters, plans, projects, services_file, &mut signals, args, options);
+    let served = Box::pin(served).await;
+    join_all(clusters.into_iter().map(Cluster::shut_down))
+        .await
+        .into_iter()
+        .collect::<Result<()>>()?;
     served.map(|()| Exit::OK)
 }
 
-/// Starts the nodes, and serves until a signal arrives or a node fails.
-async fn serve(
-    cluster: &mut Cluster<'_>,
-    project: Option<WatchedProject>,
-    signals: &mut Signals,
-    args: &DevArgs,
-    data: &Path,
-    options: &GlobalArgs,
-) -> Result<()> {
-    let seed = &Seed::new(args, data)?;
+/// Starts the nodes of a cluster, and prints their addresses.
+async fn start(cluster: &mut Cluster<'_>) -> Result<()> {
+    let ClusterPlan { args, prefix, .. } = cluster.plan;
     for id in 1..=args.nodes {
         cluster.start(id).await?;
     }
-    let running = &cluster.running();
-    http_port::listen(args.http_address(1), running.clone()).await?;
-    print(&format!("http   http://{}", args.http_address(1)))?;
-    for node in cluster.nodes() {
+    http_port::listen(args.http_address(1), cluster.running()).await?;
+    print(&format!("{prefix}http   http://{}", args.http_address(1)))?;
+    // The file of services has the endpoints of several clusters.
+    for node in cluster.nodes().filter(|_| !args.runs_services()) {
         print(&format!("client tcp://{}", node.client_address()))?;
     }
-    let operator = args.secure.then(|| data.join(KEYS).join(FIRST_OPERATOR));
+    Ok(())
+}
+
+/// Starts the nodes, and serves until a signal arrives or a node fails.
+async fn serve<'a>(
+    clusters: &mut [Cluster<'a>],
+    plans: &[Vec<ClusterPlan>],
+    projects: Vec<WatchedProject>,
+    services_file: Option<PathBuf>,
+    signals: &mut Signals,
+    args: &DevArgs,
+    options: &GlobalArgs,
+) -> Result<()> {
+    let first = clusters[0].plan;
+    let seed = &Seed::new(args, &first.data)?;
+    for cluster in clusters.iter_mut() {
+        start(cluster).await?;
+    }
+    let operator = args.secure.then(|| first.data.join(KEYS).join(FIRST_OPERATOR));
     if let Some(operator) = &operator {
         print(&format!("export QUORATE_IDENTITY={}", operator.display()))?;
     }
@@ -213,39 +275,67 @@ async fn serve(
             eprintln!("data   temporary, deleted when this command ends; --data-dir DIR keeps it")
         }
     }
-    let endpoints = cluster.nodes().map(|node| node.client_address().into()).collect();
-    let options = &options.for_cluster(endpoints, operator);
+    let services: Vec<_> =
+        plans.iter().map(|it| layout::service(it, operator.as_deref())).collect();
+    let options = &options.for_cluster(services[0].partitions[0].endpoints.clone(), operator);
     identity::load(options)?;
-    let (history, input) = (History::open(data)?, &Input::open());
-    let (files, mut worker) = (&WorkerFiles::default(), Worker::new(args, options));
-    let work = async {
-        match project {
-            Some(WatchedProject::Rust(it)) => {
-                Watch::run(it, running, input, seed, files, args, options).await
-            }
-            Some(WatchedProject::TypeScript(it)) => {
-                Watch::run(*it, running, input, seed, files, args, options).await
-            }
-            None => {
-                let node = running.first().await;
-                history.begun().await;
-                name_module(node.admin, args, options).await?;
-                seed.apply(options).await?;
-                input.announce_ready(options)?;
-                pending().await
-            }
-        }
+    if let Some(file) = &services_file {
+        layout::write_services(file, &services)?;
+        eprintln!("wrote  {}, for `quorate --service NAME`", file.display());
+    }
+    let services = Services { path: services_file.unwrap_or_default(), services };
+    let all_options =
+        if args.runs_services() { services.clusters(options) } else { vec![options.clone()] };
+    let target = |(cluster, options): (&Cluster<'a>, GlobalArgs)| {
+        let (plan, running) = (cluster.plan, cluster.running());
+        Ok(Target { plan, running, options, history: History::open(&plan.data)? })
     };
+    let targets = clusters.iter().zip(all_options).map(target).collect::<Result<Vec<_>>>()?;
+    let by_service: Vec<_> =
+        targets.chunk_by(|one, other| one.plan.place.service == other.plan.place.service).collect();
+    let input = &Input::open(args.runs_services());
+    let workshop = &Workshop::new(input, seed, args, plans.len());
+    let files: Vec<_> = by_service.iter().map(|_| WorkerFiles::default()).collect();
+    let mut workers = Vec::new();
+    for (targets, files) in by_service.iter().zip(&files) {
+        workers.extend(targets.iter().map(|it| (Worker::new(it.plan, &it.options), files)));
+    }
+    let work = async {
+        if projects.is_empty() {
+            let node = targets[0].running.first().await;
+            targets[0].history.begun().await;
+            name_module(node.admin, args, options).await?;
+            seed.apply(options).await?;
+            input.announce_ready(options)?;
+            return pending().await;
+        }
+        let services = projects.into_iter().zip(&by_service).zip(&files);
+        let watches = services.map(|((project, targets), files)| async move {
+            match project {
+                WatchedProject::Rust(it) => Watch::run(it, targets, files, workshop).await,
+                WatchedProject::TypeScript(it) => Watch::run(*it, targets, files, workshop).await,
+            }
+        });
+        try_join_all(watches).await.map(drop)
+    };
+    let relaying = async {
+        workshop.needs_relay().await;
+        messages::relay(&targets).await;
+    };
+    let histories = targets.iter().map(|it| Box::pin(it.history.keep(&it.running, &it.options)));
+    let running_workers =
+        workers.iter_mut().map(|(worker, files)| Box::pin(worker.keep_running(files)));
     let result = tokio::select! {
         // Ctrl-C also ends the compiler, whose failure is then of no interest.
         biased;
-        result = cluster.obey(input, signals, options) => result,
+        result = cluster::obey(clusters, input, signals, options) => result,
         result = work => result,
-        Err(error) = Box::pin(history.keep(running, options)) => Err(error),
-        Err(error) = Box::pin(worker.keep_running(files)) => Err(error),
+        Err(error) = try_join_all(histories) => Err(error),
+        Err(error) = try_join_all(running_workers) => Err(error),
+        () = Box::pin(relaying) => Ok(()),
     };
-    // The worker closes its session, which would otherwise take jobs in the next run.
-    worker.stop().await;
+    // A worker closes its session, which would otherwise take jobs in the next run.
+    join_all(workers.iter_mut().map(|(worker, _)| worker.stop())).await;
     result
 }
 

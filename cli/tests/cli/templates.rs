@@ -7,6 +7,7 @@
 
 mod documents;
 mod model;
+mod partitions;
 mod steps;
 mod watch;
 

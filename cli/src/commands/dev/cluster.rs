@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::future::{join_all, select_all};
@@ -15,7 +15,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::input::Input;
-use super::{DevArgs, config, history, node_directory};
+use super::layout::ClusterPlan;
+use super::{config, history, node_directory};
 use crate::error::{CliError, Result};
 use crate::local_node::errors::{node_error, start_error};
 use crate::local_node::runtime::driver;
@@ -62,8 +63,7 @@ impl Running {
 }
 
 pub(super) struct Cluster<'a> {
-    args: &'a DevArgs,
-    data: &'a Path,
+    pub(super) plan: &'a ClusterPlan,
     compiler: CompilerProcess,
     /// In the order of their starts.
     nodes: Vec<(u16, Node)>,
@@ -72,8 +72,8 @@ pub(super) struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     /// Returns a cluster in which no node runs.
-    pub(super) fn new(args: &'a DevArgs, data: &'a Path, compiler: CompilerProcess) -> Self {
-        Self { args, data, compiler, nodes: Vec::new(), running: watch::Sender::default() }
+    pub(super) fn new(plan: &'a ClusterPlan, compiler: CompilerProcess) -> Self {
+        Self { plan, compiler, nodes: Vec::new(), running: watch::Sender::default() }
     }
 
     pub(super) fn running(&self) -> Running {
@@ -85,8 +85,8 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) async fn start(&mut self, id: u16) -> Result<()> {
-        let archive = history::directory(self.data)?;
-        let config = config(self.args, id, self.data);
+        let archive = history::directory(&self.plan.data)?;
+        let config = config(&self.plan.args, id, &self.plan.data);
         let node = Node::start(config, driver()?, Some(self.compiler.clone())).await;
         let node = node.map_err(|error| start_error(&error, self.kept_data(id).as_deref()))?;
         node.announce_archive(archive.display().to_string());
@@ -103,73 +103,30 @@ impl<'a> Cluster<'a> {
 
     async fn stop(&self, id: u16, node: Node) -> Result<()> {
         node.shutdown().await.map_err(|fault| {
-            let fault = Fault { message: format!("node {id}: {fault}"), ..fault };
+            let fault =
+                Fault { message: format!("{}node {id}: {fault}", self.plan.prefix), ..fault };
             node_error(&fault, self.kept_data(id).as_deref())
         })
     }
 
     fn kept_data(&self, id: u16) -> Option<PathBuf> {
-        self.args.data_dir.as_ref().map(|data| node_directory(data, id))
-    }
-
-    /// Follows the orders of the user, until a signal arrives or a node fails. Both wait until a node has
-    /// stopped or started.
-    pub(super) async fn obey(
-        &mut self,
-        input: &Input,
-        signals: &mut Signals,
-        options: &GlobalArgs,
-    ) -> Result<()> {
-        let ready = async {
-            join_all(self.nodes().map(Node::ready)).await;
-            self.publish();
-            input.ready().await;
-        };
-        if self.unless_ended(signals, ready).await.is_none() {
-            return Ok(());
-        }
-        while let Some(order) = self.unless_ended(signals, input.next_order()).await {
-            match self.execute(order.trim()).await {
-                Ok(done) => match self.unless_ended(signals, self.describe()).await {
-                    Some(state) => print(&format!("{done}; {state}"))?,
-                    None => break,
-                },
-                Err(error) => error.report(options.output, options.is_colored()),
-            }
-        }
-        Ok(())
-    }
-
-    async fn unless_ended<T>(
-        &self,
-        signals: &mut Signals,
-        work: impl Future<Output = T>,
-    ) -> Option<T> {
-        let failed = async { select_all(self.nodes().map(Node::failed)).await };
-        tokio::select! {
-            biased;
-            _ = signals.next() => None,
-            _ = failed, if !self.nodes.is_empty() => None,
-            result = work => Some(result),
-        }
+        self.plan.args.data_dir.as_ref().map(|data| node_directory(data, id))
     }
 
     /// Returns what has happened.
-    async fn execute(&mut self, order: &str) -> Result<String> {
-        let (verb, id) = match order.split_whitespace().collect::<Vec<_>>()[..] {
-            ["stop", "leader"] => ("stop", self.leader().await.map_err(CliError::input)?),
-            [verb @ ("stop" | "start"), id] => (verb, self.parse_id(id)?),
-            _ => {
-                let text = format!("`{}` is not an order", one_line(order));
-                return Err(CliError::input(text).hint("type `stop 1`, `stop leader` or `start 1`"));
-            }
+    async fn execute(&mut self, verb: &str, node: &str) -> Result<String> {
+        let id = match (verb, node) {
+            ("stop", "leader") => self.leader().await.map_err(CliError::input)?,
+            _ => self.parse_id(node)?,
         };
         match (verb, self.nodes.iter().position(|(running, _)| *running == id)) {
             ("stop", Some(at)) => {
                 let (_, node) = self.nodes.remove(at);
                 self.publish();
                 self.stop(id, node).await?;
-                if let (1, Some(other)) = (id, self.nodes().next()) {
+                if let (1, Some(other)) = (id, self.nodes().next())
+                    && self.plan.prefix.is_empty()
+                {
                     let other = other.client_address();
                     eprintln!("without node 1, other commands need --endpoints tcp://{other}");
                 }
@@ -178,7 +135,7 @@ impl<'a> Cluster<'a> {
             ("stop", None) => Err(CliError::input(format!("node {id} is stopped already"))),
             (_, Some(_)) => Err(CliError::input(format!("node {id} runs already"))),
             (_, None) => {
-                let opened = || FileDisk::open(node_directory(self.data, id));
+                let opened = || FileDisk::open(node_directory(&self.plan.data, id));
                 let is_locked = || opened().is_err_and(|it| it.kind() == ErrorKind::WouldBlock);
                 poll(|| (!is_locked()).then_some(())).await;
                 self.start(id).await?;
@@ -189,7 +146,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn parse_id(&self, text: &str) -> Result<u16> {
-        let last = self.args.nodes;
+        let last = self.plan.args.nodes;
         text.parse().ok().filter(|id| (1..=last).contains(id)).ok_or_else(|| {
             let text = one_line(text);
             CliError::input(format!("there is no node `{text}`: the ids are 1 to {last}"))
@@ -202,7 +159,7 @@ impl<'a> Cluster<'a> {
 
     /// Waits for a leader. The error says why there is none.
     async fn leader(&self) -> Result<u16, String> {
-        let (running, all) = (self.nodes.len(), usize::from(self.args.nodes));
+        let (running, all) = (self.nodes.len(), usize::from(self.plan.args.nodes));
         if running <= all / 2 {
             return Err(format!("no node leads, because {running} of {all} nodes are no majority"));
         }
@@ -217,6 +174,76 @@ impl<'a> Cluster<'a> {
             Some(Addresses { id: *id, http: node.http_address()?, admin: node.admin_address() })
         });
         self.running.send_replace(addresses.collect());
+    }
+}
+
+/// Follows the orders of the user, until a signal arrives or a node fails. Both wait until a node has
+/// stopped or started.
+pub(super) async fn obey(
+    clusters: &mut [Cluster<'_>],
+    input: &Input,
+    signals: &mut Signals,
+    options: &GlobalArgs,
+) -> Result<()> {
+    let ready = async {
+        join_all(clusters.iter().flat_map(Cluster::nodes).map(Node::ready)).await;
+        clusters.iter().for_each(Cluster::publish);
+        input.ready().await;
+    };
+    if unless_ended(clusters, signals, ready).await.is_none() {
+        return Ok(());
+    }
+    while let Some(order) = unless_ended(clusters, signals, input.next_order()).await {
+        let executed = async {
+            let (verb, at, node) = parse_order(order.trim(), clusters).ok_or_else(|| {
+                let text = format!("`{}` is not an order", one_line(order.trim()));
+                CliError::input(text).hint(format!("type {}", input.examples()))
+            })?;
+            Ok::<_, CliError>((at, clusters[at].execute(verb, node).await?))
+        };
+        let executed = Box::pin(executed).await;
+        match executed {
+            Ok((at, done)) => {
+                match unless_ended(clusters, signals, clusters[at].describe()).await {
+                    Some(state) => print(&format!("{}{done}; {state}", clusters[at].plan.prefix))?,
+                    None => break,
+                }
+            }
+            Err(error) => error.report(options.output, options.is_colored()),
+        }
+    }
+    Ok(())
+}
+
+/// Returns the verb, the index of the cluster, and the node. A cluster of a service is `billing` or `bank/2`.
+fn parse_order<'a>(order: &'a str, clusters: &[Cluster<'_>]) -> Option<(&'a str, usize, &'a str)> {
+    let (verb, name, node) = match order.split_whitespace().collect::<Vec<_>>()[..] {
+        [verb @ ("stop" | "start"), node] if !clusters[0].plan.args.runs_services() => {
+            return Some((verb, 0, node));
+        }
+        [verb @ ("stop" | "start"), name] => (verb, name, "1"),
+        [verb @ ("stop" | "start"), name, node] => (verb, name, node),
+        _ => return None,
+    };
+    let at = clusters.iter().map(|cluster| &cluster.plan.place).position(|place| {
+        name == format!("{}/{}", place.service, place.partition)
+            || (place.count == 1 && name == place.service)
+    });
+    Some((verb, at?, node))
+}
+
+async fn unless_ended<T>(
+    clusters: &[Cluster<'_>],
+    signals: &mut Signals,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    let nodes: Vec<&Node> = clusters.iter().flat_map(Cluster::nodes).collect();
+    let failed = async { select_all(nodes.iter().map(|node| node.failed())).await };
+    tokio::select! {
+        biased;
+        _ = signals.next() => None,
+        _ = failed, if !nodes.is_empty() => None,
+        result = work => Some(result),
     }
 }
 

@@ -26,23 +26,41 @@ type Question = oneshot::Sender<bool>;
 pub(super) struct Input {
     orders: Mutex<mpsc::Receiver<String>>,
     questions: Sender<Question>,
+    /// Held while a question is open, so that an answer belongs to the last one on the screen.
+    asking: Mutex<()>,
     ready: Notify,
+    has_services: bool,
 }
 
 impl Input {
-    pub(super) fn open() -> Self {
+    pub(super) fn open(has_services: bool) -> Self {
         let (sender, orders) = mpsc::channel(ORDERS_QUEUED_MAX);
         let (questions, asked) = channel();
         // Not a task: the end of the runtime would wait for the read.
         thread::spawn(move || pass_lines(&sender, &asked));
-        Self { orders: Mutex::new(orders), questions, ready: Notify::new() }
+        Self {
+            orders: Mutex::new(orders),
+            questions,
+            asking: Mutex::new(()),
+            ready: Notify::new(),
+            has_services,
+        }
+    }
+
+    /// Returns examples of orders.
+    pub(super) fn examples(&self) -> &'static str {
+        if self.has_services {
+            "`stop NAME`, `stop NAME/PARTITION` or `start NAME`"
+        } else {
+            "`stop 1`, `stop leader` or `start 1`"
+        }
     }
 
     /// Prints `ready`, and tells a person which orders exist.
     pub(super) fn announce_ready(&self, options: &GlobalArgs) -> Result<()> {
         print("ready")?;
         if io::stdin().is_terminal() && options.output == Format::Text {
-            eprintln!("type `stop 1`, `stop leader` or `start 1` to stop or start a node");
+            eprintln!("type {} to stop or start a node", self.examples());
         }
         self.ready.notify_one();
         Ok(())
@@ -69,6 +87,7 @@ impl Input {
 
     /// Returns true if the user answers yes. Dropping the future takes the question back.
     pub(super) async fn ask(&self, question: &str) -> bool {
+        let _asking = self.asking.lock().await;
         // Earlier input is no answer.
         let _ = tcflush(io::stdin(), QueueSelector::IFlush);
         let (sender, answer) = oneshot::channel();

@@ -17,19 +17,19 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const LIBRARIES: [&str; 6] = ["core::", "std::", "alloc::", "__rustc", "rust_", "quorate_"];
 
 /// Follows the node `id` whenever it runs. Returns only if the output is closed.
-pub(super) async fn follow(id: u16, running: &Running) -> Result<()> {
+pub(super) async fn follow(id: u16, running: &Running, prefix: &str) -> Result<()> {
     let find = |nodes: &[Addresses]| nodes.iter().find(|node| node.id == id).copied();
     loop {
         let node = running.wait_for(find).await;
         tokio::select! {
-            result = print_lines(node, running) => return result,
+            result = print_lines(node, running, prefix) => return result,
             () = running.wait_for(|nodes| find(nodes).is_none().then_some(())) => {}
         }
     }
 }
 
 /// Every node runs each command, so only the first one reports commands. A query runs on one node.
-async fn print_lines(node: Addresses, running: &Running) -> Result<()> {
+async fn print_lines(node: Addresses, running: &Running, prefix: &str) -> Result<()> {
     let (address, mut after) = (node.admin.to_string(), 0);
     let filter = LogFilter { since_us: 0, module: None };
     loop {
@@ -44,7 +44,7 @@ async fn print_lines(node: Addresses, running: &Running) -> Result<()> {
             line.backtrace.retain(|function| {
                 !LIBRARIES.iter().any(|name| function.trim_start_matches('<').starts_with(name))
             });
-            print(&format_line(&line))?;
+            print(&format!("{prefix}{}", format_line(&line)))?;
         }
     }
 }

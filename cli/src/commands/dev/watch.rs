@@ -1,5 +1,6 @@
 //! The loop of `quorate dev --watch`: build, deploy, write the clients, and wait for a saved file.
 
+use std::cell::Cell;
 use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,14 +9,17 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate_admin_api::Mode;
 use quorate_schema::{Impact, Schema};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::cluster::Running;
+use super::history::History;
 use super::input::Input;
+use super::layout::ClusterPlan;
 use super::seed::Seed;
 use super::sources::{SourceState, Sources};
 use super::worker::WorkerFiles;
-use super::{DevArgs, clients, module_log};
+use super::{DevArgs, clients, messages, module_log};
 use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};
 use crate::error::{CliError, Result, Slug};
 use crate::module_file::relative;
@@ -53,15 +57,54 @@ pub(super) struct Build {
     pub(super) worker: Option<PathBuf>,
 }
 
-pub(super) struct Watch<'a, P> {
-    project: P,
-    running: &'a Running,
+/// A cluster that gets the module.
+pub(super) struct Target<'a> {
+    pub(super) plan: &'a ClusterPlan,
+    pub(super) running: Running,
+    /// Has the endpoints and the identity for the nodes.
+    pub(super) options: GlobalArgs,
+    pub(super) history: History,
+}
+
+/// The state that the loops of all services share.
+pub(super) struct Workshop<'a> {
     input: &'a Input,
     seed: &'a Seed<'a>,
-    worker: &'a WorkerFiles,
     args: &'a DevArgs,
-    /// Has the endpoints and the identity for the nodes.
-    options: &'a GlobalArgs,
+    /// The number of services that still run the built-in module.
+    undeployed: Cell<usize>,
+    has_messages: Cell<bool>,
+    relay: Notify,
+}
+
+impl<'a> Workshop<'a> {
+    pub(super) fn new(
+        input: &'a Input,
+        seed: &'a Seed<'a>,
+        args: &'a DevArgs,
+        services: usize,
+    ) -> Self {
+        let (undeployed, has_messages) = (Cell::new(services), Cell::new(false));
+        Self { input, seed, args, undeployed, has_messages, relay: Notify::new() }
+    }
+
+    /// Waits until all services have their modules, and one of these has messages.
+    pub(super) async fn needs_relay(&self) {
+        self.relay.notified().await;
+    }
+}
+
+/// The loop of one service.
+pub(super) struct Watch<'a, P> {
+    project: P,
+    /// The partitions, in their order.
+    targets: &'a [Target<'a>],
+    worker: &'a WorkerFiles,
+    workshop: &'a Workshop<'a>,
+    /// Chooses all partitions.
+    options: GlobalArgs,
+    /// Begins the lines about this service. Empty if there is no other.
+    prefix: String,
     /// The sources when the newest build began.
     built: SourceState,
     is_ready: bool,
@@ -71,17 +114,21 @@ impl<'a, P: Project> Watch<'a, P> {
     /// Returns only if the output is closed. Cancel-safe.
     pub(super) async fn run(
         project: P,
-        running: &'a Running,
-        input: &'a Input,
-        seed: &'a Seed<'a>,
+        targets: &'a [Target<'a>],
         worker: &'a WorkerFiles,
-        args: &'a DevArgs,
-        options: &'a GlobalArgs,
+        workshop: &'a Workshop<'a>,
     ) -> Result<()> {
+        let Target { plan, options, .. } = &targets[0];
+        let partition = options.partition.filter(|_| targets.len() == 1);
+        let options = GlobalArgs { partition, ..options.clone() };
+        let is_alone = workshop.args.directories.len() <= 1;
+        let prefix = if is_alone { String::new() } else { format!("{}: ", plan.place.service) };
         let built = project.sources().state();
         let watch =
-            Self { project, running, input, seed, worker, args, options, built, is_ready: false };
-        let logs = (1..=args.nodes).map(|id| module_log::follow(id, running));
+            Self { project, targets, worker, workshop, options, prefix, built, is_ready: false };
+        let logs = targets.iter().flat_map(|Target { plan, running, .. }| {
+            (1..=plan.args.nodes).map(move |id| module_log::follow(id, running, &plan.prefix))
+        });
         tokio::try_join!(Box::pin(watch.repeat()), try_join_all(logs)).map(drop)
     }
 
@@ -104,15 +151,31 @@ impl<'a, P: Project> Watch<'a, P> {
 
     /// Reports all errors itself, except a closed output.
     async fn deploy(&mut self, build: &Build, mut start: Instant) -> Result<()> {
-        self.running.first().await;
-        let deployed = match self.deploy_over_data(&build.code).await {
+        let schema = Schema::of_module(&build.code).ok().flatten();
+        let has_messages = schema.as_ref().is_some_and(messages::has_messages);
+        let has_key = schema.iter().flat_map(messages::keys).any(|(_, key)| key.is_some());
+        if self.targets.len() > 1 && !has_messages && !has_key {
+            let text = "the module has no key, message or outbox, so it cannot have partitions";
+            let hint = "docs/build/messages.md shows how to name a key";
+            self.report_failure(&CliError::input(text).hint(hint));
+            return Ok(());
+        }
+        let needs_place = has_messages || self.targets.len() > 1;
+        let deployed = match self.deploy_to_all(&build.code, false, needs_place).await {
             Err(error) if concerns_data(&error) => {
                 if !self.may_start_empty(error).await {
                     return Ok(());
                 }
                 start = Instant::now();
-                let reinstalled = self.deploy_as(Mode::Reinstall, &build.code).await;
-                reinstalled.and_then(|output| self.seed.mark_data_as_new().map(|()| output))
+                let reinstalled = self.deploy_to_all(&build.code, true, needs_place).await;
+                if has_messages && !self.prefix.is_empty() {
+                    eprintln!(
+                        "warning: the other services keep their data, so their messages from and to this one \
+                         may stop"
+                    );
+                }
+                let seed = self.workshop.seed;
+                reinstalled.and_then(|output| seed.mark_data_as_new().map(|()| output))
             }
             deployed => deployed,
         };
@@ -128,7 +191,7 @@ impl<'a, P: Project> Watch<'a, P> {
             output.changes.iter().filter(|it| self.is_ready && it.impact == Impact::Breaks);
         for change in breaks {
             let text = one_line(&format!("{} {}", change.place, change.text));
-            eprintln!("warning: this breaks existing clients: {text}");
+            eprintln!("{}warning: this breaks existing clients: {text}", self.prefix);
         }
         for file in &build.clients {
             match update_client(file, &build.code) {
@@ -139,51 +202,59 @@ impl<'a, P: Project> Watch<'a, P> {
         }
         self.worker.set(build);
         let (name, seconds) = (&output.name, start.elapsed().as_secs_f64());
+        let (prefix, workshop) = (&self.prefix, self.workshop);
         if output.is_new() {
-            print(&format!("built and deployed {name} in {seconds:.1} s"))?;
+            print(&format!("{prefix}built and deployed {name} in {seconds:.1} s"))?;
         } else {
-            print(&format!("built {name} in {seconds:.1} s; the module is unchanged"))?;
+            print(&format!("{prefix}built {name} in {seconds:.1} s; the module is unchanged"))?;
         }
-        if let Err(error) = self.seed.apply(self.options).await {
+        if let Err(error) = workshop.seed.apply(&self.options).await {
             self.report(&error);
         }
         if !std::mem::replace(&mut self.is_ready, true) {
-            self.input.announce_ready(self.options)?;
+            workshop.undeployed.set(workshop.undeployed.get() - 1);
+            if workshop.undeployed.get() == 0 {
+                workshop.input.announce_ready(&self.options)?;
+            }
+        }
+        workshop.has_messages.set(workshop.has_messages.get() || has_messages);
+        if workshop.has_messages.get() && workshop.undeployed.get() == 0 {
+            workshop.relay.notify_one();
         }
         Ok(())
     }
 
-    async fn deploy_over_data(&self, code: &Bytes) -> Result<DeployOutput> {
-        // The built-in module of a new cluster may have the same name. It is no older version.
-        if !self.is_ready && self.args.module.is_none() {
-            let activation = ACTIVATION;
-            let history = Deployment::new(&activation, self.options)?.overview().await?.history;
-            if matches!(&history[..], [first] if first.name == "kv") {
-                match self.deploy_as(Mode::Install, code).await {
-                    Err(error) if error.slug() == Slug::ModuleNotEmpty => {}
-                    installed => return installed,
-                }
-            }
-        }
-        self.deploy_as(Mode::Auto, code).await
-    }
-
-    /// Waits for the running nodes only, so it begins again when a node stops or starts.
-    async fn deploy_as(&self, mode: Mode, code: &Bytes) -> Result<DeployOutput> {
-        loop {
-            let count = self.running.wait_for(|nodes| Some(nodes.len())).await;
-            let force = count < usize::from(self.args.nodes);
-            let activation = ActivationArgs { force, ..ACTIVATION };
+    /// Deploys to one partition after the other. Returns the output of the last one.
+    async fn deploy_to_all(
+        &self,
+        code: &Bytes,
+        starts_empty: bool,
+        needs_place: bool,
+    ) -> Result<DeployOutput> {
+        let mut output = DeployOutput::default();
+        for (done, target) in self.targets.iter().enumerate() {
             let deploy = async {
-                let mut deployment = Deployment::new(&activation, self.options)?;
-                let active = deployment.overview().await?.active;
-                deployment.deploy(code, mode, active).await
+                target.running.first().await;
+                let output = if starts_empty {
+                    target.deploy_as(Mode::Reinstall, code).await?
+                } else {
+                    target.deploy_over_data(code, self.is_ready).await?
+                };
+                if needs_place {
+                    messages::set_place(target).await?;
+                }
+                Ok::<_, CliError>(output)
             };
-            tokio::select! {
-                deployed = deploy => return deployed,
-                () = self.running.wait_for(|nodes| (nodes.len() != count).then_some(())) => {}
-            }
+            output = Box::pin(deploy).await.inspect_err(|_| {
+                if done > 0 {
+                    eprintln!(
+                        "{}only the first {done} partitions have the new module",
+                        self.prefix
+                    );
+                }
+            })?;
         }
+        Ok(output)
     }
 
     /// Reports that the data does not fit, and asks the user. Saving a file takes the question back.
@@ -203,12 +274,16 @@ impl<'a, P: Project> Watch<'a, P> {
             ),
         });
         if self.options.yes {
-            eprintln!("deleting the data, because of --yes");
+            eprintln!("{}deleting the data, because of --yes", self.prefix);
             return true;
         }
-        if !self.input.can_ask() {
-            let first =
-                self.args.data_dir.as_ref().map(|it| format!("delete {} and ", it.display()));
+        if !self.workshop.input.can_ask() {
+            let first = self
+                .workshop
+                .args
+                .data_dir
+                .as_ref()
+                .map(|it| format!("delete {} and ", it.display()));
             eprintln!(
                 "not deployed. To start empty, stop this command, {}run it again; with --yes, it starts \
                  empty by itself",
@@ -217,7 +292,8 @@ impl<'a, P: Project> Watch<'a, P> {
             return false;
         }
         let answer = async {
-            if !self.input.ask("Delete the data, and start empty?").await {
+            let question = format!("{}Delete the data, and start empty?", self.prefix);
+            if !self.workshop.input.ask(&question).await {
                 eprintln!("not deployed; waiting for a saved file");
                 pending().await
             }
@@ -231,11 +307,49 @@ impl<'a, P: Project> Watch<'a, P> {
 
     fn report_failure(&self, error: &CliError) {
         self.report(error);
-        eprintln!("not deployed; waiting for a saved file");
+        eprintln!("{}not deployed; waiting for a saved file", self.prefix);
     }
 
     fn report(&self, error: &CliError) {
         error.report(self.options.output, self.options.is_colored());
+    }
+}
+
+impl Target<'_> {
+    async fn deploy_over_data(&self, code: &Bytes, is_ready: bool) -> Result<DeployOutput> {
+        // The built-in module of a new cluster may have the same name. It is no older version.
+        if !is_ready && self.plan.args.module.is_none() {
+            let activation = ACTIVATION;
+            let history = Deployment::new(&activation, &self.options)?.overview().await?.history;
+            if matches!(&history[..], [first] if first.name == "kv") {
+                match self.deploy_as(Mode::Install, code).await {
+                    Err(error) if error.slug() == Slug::ModuleNotEmpty => {}
+                    installed => return installed,
+                }
+            }
+        }
+        if let (2.., Ok(Some(schema))) = (self.plan.place.count, Schema::of_module(code)) {
+            messages::check_keys(self, &schema).await?;
+        }
+        self.deploy_as(Mode::Auto, code).await
+    }
+
+    /// Waits for the running nodes only, so it begins again when a node stops or starts.
+    async fn deploy_as(&self, mode: Mode, code: &Bytes) -> Result<DeployOutput> {
+        loop {
+            let count = self.running.wait_for(|nodes| Some(nodes.len())).await;
+            let force = count < usize::from(self.plan.args.nodes);
+            let activation = ActivationArgs { force, ..ACTIVATION };
+            let deploy = async {
+                let mut deployment = Deployment::new(&activation, &self.options)?;
+                let active = deployment.overview().await?.active;
+                deployment.deploy(code, mode, active).await
+            };
+            tokio::select! {
+                deployed = deploy => return deployed,
+                () = self.running.wait_for(|nodes| (nodes.len() != count).then_some(())) => {}
+            }
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
 
-use super::DevArgs;
+use super::layout::ClusterPlan;
 use super::sources::Sources;
 use super::watch::Build;
 use crate::error::Result;
@@ -28,7 +28,10 @@ const BUNDLE_AND_RUN: &str = r#"
 const outfile = require("node:path").resolve("target/worker.mjs");
 const options = { bundle: true, packages: "external", platform: "node", format: "esm", sourcemap: "inline" };
 try {
-  require("esbuild").buildSync({ ...options, entryPoints: [process.argv[1]], outfile });
+  // The workers of all partitions write this file at once.
+  const own = `${outfile}.${process.pid}`;
+  require("esbuild").buildSync({ ...options, entryPoints: [process.argv[1]], outfile: own });
+  require("node:fs").renameSync(own, outfile);
 } catch (error) {
   if (!error.errors) console.error("a worker in TypeScript needs the package esbuild:", error.message);
   process.exit(1);
@@ -48,17 +51,25 @@ impl WorkerFiles {
     }
 }
 
+/// The worker of one cluster.
 pub(super) struct Worker {
+    directory: PathBuf,
+    prefix: String,
     environment: [(&'static str, String); 2],
     /// The process, and the group that it leads.
     running: Option<(Child, Option<Pid>)>,
 }
 
 impl Worker {
-    pub(super) fn new(args: &DevArgs, options: &GlobalArgs) -> Self {
+    pub(super) fn new(
+        ClusterPlan { args, prefix, .. }: &ClusterPlan,
+        options: &GlobalArgs,
+    ) -> Self {
         let url = format!("http://{}", args.http_address(1));
         let endpoints = options.endpoints().join(",");
         Self {
+            directory: args.project().to_owned(),
+            prefix: prefix.clone(),
             environment: [("QUORATE_URL", url), ("QUORATE_ENDPOINTS", endpoints)],
             running: None,
         }
@@ -86,12 +97,15 @@ impl Worker {
     async fn run(&mut self, main: Option<&Path>) -> Result<()> {
         let Some(main) = main else { return pending().await };
         let name = main.strip_prefix(".").unwrap_or(main).display();
-        print(&format!("starting the worker {name}"))?;
+        let prefix = self.prefix.clone();
+        print(&format!("{prefix}starting the worker {name}"))?;
         let ended = async { self.start(main)?.wait().await };
         match ended.await {
-            Ok(status) => eprintln!("the worker has ended ({status}); waiting for a saved file"),
+            Ok(status) => {
+                eprintln!("{prefix}the worker has ended ({status}); waiting for a saved file")
+            }
             Err(error) => {
-                eprintln!("cannot run the worker {name}: {error}; waiting for a saved file")
+                eprintln!("{prefix}cannot run the worker {name}: {error}; waiting for a saved file")
             }
         }
         self.stop().await;
@@ -108,7 +122,9 @@ impl Worker {
         };
         let mut child = Command::new(program)
             .args(options)
-            .arg(main)
+            .arg(std::path::absolute(main)?)
+            .current_dir(&self.directory)
+            .env_remove("QUORATE_SERVICE")
             .envs(self.environment.clone())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -116,8 +132,8 @@ impl Worker {
             .process_group(0)
             .kill_on_drop(true)
             .spawn()?;
-        tokio::spawn(print_lines(child.stdout.take()));
-        tokio::spawn(print_lines(child.stderr.take()));
+        tokio::spawn(print_lines(child.stdout.take(), self.prefix.clone()));
+        tokio::spawn(print_lines(child.stderr.take(), self.prefix.clone()));
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         Ok(&mut self.running.insert((child, group)).0)
     }
@@ -134,11 +150,14 @@ impl Worker {
     }
 }
 
-async fn print_lines(output: Option<impl AsyncRead + Unpin>) {
+async fn print_lines(output: Option<impl AsyncRead + Unpin>, prefix: String) {
     let Some(output) = output else { return };
     let mut lines = BufReader::new(output).split(b'\n');
     while let Ok(Some(line)) = lines.next_segment().await {
         // The loop of `--watch` notices a closed output.
-        let _ = print(&format!("worker {}", one_line(String::from_utf8_lossy(&line).trim_end())));
+        let _ = print(&format!(
+            "{prefix}worker {}",
+            one_line(String::from_utf8_lossy(&line).trim_end())
+        ));
     }
 }
