@@ -169,6 +169,20 @@ impl Schema {
         }
     }
 
+    /// Returns a line `"KIND/NAME": PATH,` for each function with a key, which is valid in both languages.
+    fn key_paths(&self, indentation: &str) -> String {
+        let mut lines = String::new();
+        for (kind, operations) in [("command", self.commands()), ("query", self.queries())] {
+            for Operation { name, variant, .. } in operations {
+                let Some(path) = &variant.key else { continue };
+                let name = quoted(&format!("{kind}/{name}"));
+                let path = Vec::from_iter(path.iter().map(|step| quoted(step))).join(", ");
+                lines += &format!("{indentation}{name}: [{path}],\n");
+            }
+        }
+        if lines.is_empty() { lines } else { format!("\n{lines}") }
+    }
+
     /// Returns the name for the class of an error. It must not hide a class of either language.
     pub(crate) fn error_class(&self, error: &NamedError) -> String {
         let name = error.name.to_upper_camel_case();
@@ -315,6 +329,31 @@ mod tests {
         ] {
             let client = schema.client(language, Precision::Loose).expect("it has a client");
             assert!(client.contains(command) && client.contains(query), "{language:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_module_with_keys_has_methods_for_partitions() {
+        let variant = |name: &str, key: Value| json!({ "type": "object", "properties": { name: true }, "required": [name], "x-key": key });
+        let keyed = [variant("pay", json!(["to", "id"])), variant("partitions", json!([]))];
+        let keyed = schema(json!({ "oneOf": keyed }), json!({}));
+        let plain = schema(json!({ "oneOf": [variant("pay", Value::Null)] }), json!({}));
+        for (language, one, all) in [
+            (
+                Language::TypeScript,
+                "  partition(number: number): Test {",
+                "  partitions_(): Test[]",
+            ),
+            (Language::Python, "def partition(self, number", "def partitions_(self) -> list[Self]"),
+        ] {
+            let client = keyed.client(language, Precision::Exact).expect("it has a client");
+            for expected in
+                [one, all, r#""command/pay": ["to", "id"],"#, r#""command/partitions": [],"#]
+            {
+                assert!(client.contains(expected), "{expected}");
+            }
+            let client = plain.client(language, Precision::Exact).expect("it has a client");
+            assert!(!client.contains(one), "{language:?}");
         }
     }
 

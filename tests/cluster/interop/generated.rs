@@ -3,6 +3,7 @@
 mod connections;
 mod live;
 mod nginx;
+mod partitions;
 mod project;
 mod random;
 mod released;

@@ -98,6 +98,8 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     }
     schema.errors.iter().for_each(|error| types.define_error(error));
     let work = (!schema.jobs.is_empty()).then(|| (taken.add("work".to_owned()), types.workers()));
+    let has_keys = !schema.key_paths("").is_empty();
+    let partitions = if has_keys { partitions(&mut taken) } else { String::new() };
 
     let mut file = std::mem::take(&mut types.text);
     for is_async in [false, true] {
@@ -113,6 +115,7 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
         let description = docstring(&description, "    ");
         let _ = write!(file, "\n\nclass {class}({base}[{command}, {request}]):\n{description}");
         file.extend(methods.iter().chain(&only_live).map(|method| method.text(is_async)));
+        file += &partitions;
         let mut groups = Vec::new();
         if let Some((queries_class, queries)) = &queries {
             let live_queries = queries.iter().map(Method::live).collect();
@@ -151,11 +154,34 @@ pub(super) fn client(schema: &Schema, precision: Precision) -> String {
     format!("{heading}\n{}\n{file}", runtime(schema, precision, &mut members, &file))
 }
 
+/// Returns the methods that choose partitions, for a module with keys.
+fn partitions(members: &mut Scope) -> String {
+    let [one, of_key, all] =
+        ["partition", "partition_of", "partitions"].map(|it| members.add(it.to_owned()));
+    format!(
+        r#"
+    def {one}(self, number: int) -> Self:
+        """Returns a client for one partition. The first has the number 1."""
+        return self._partition(number)
+
+    def {of_key}(self, key: str | int) -> Self:
+        """Returns a client for the partition that has a key."""
+        return self._partition(_partition_of_key(key, len(self._links)))
+
+    def {all}(self) -> list[Self]:
+        """Returns a client for each partition."""
+        return [self._with(link) for link in self._links]
+"#
+    )
+}
+
 /// Returns the runtime for the generated `code`.
 fn runtime(schema: &Schema, precision: Precision, members: &mut Scope, code: &str) -> String {
     let imports = IMPORTS.into_iter().filter(|(name, _)| code.contains(name));
     let runtime = runtime::python(imports.map(|(_, import)| import));
     let runtime = fill(&runtime, "close_session", &members.add("close_session".to_owned()));
+    let marker = "_KEY_PATHS: dict[str, list[str]] = {";
+    let runtime = fill(&runtime, marker, &format!("{marker}{}", schema.key_paths("    ")));
     let mut has_tuples = false;
     schema.visit(&mut |_, ty| has_tuples |= matches!(ty, Type::Tuple(_)));
     let marker = "_SHAPES: dict[str, Any] = {";

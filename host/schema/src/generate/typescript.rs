@@ -102,12 +102,17 @@ pub(super) fn client(schema: &Schema, precision: Precision, has_hooks: bool) -> 
         + "\n"
         + &types.queries(&members.add("live".to_owned()), &LIVE)
         + &types.work(&mut members);
+    let key_paths = schema.key_paths("  ");
+    let methods = methods
+        + &if key_paths.is_empty() { String::new() } else { partitions(&class, &mut members) };
     let entries = shapes::entries(schema, Language::TypeScript, precision);
     let entries: String = entries.iter().map(|entry| format!("  {entry},\n")).collect();
     let runtime = fill(&runtime, "closeSession", &members.add("closeSession".to_owned()));
     let exact = format!("EXACT: boolean = {}", types.is_exact());
     let runtime = fill(&runtime, "EXACT: boolean = false", &exact);
     let runtime = fill(&runtime, "JsonShape> = {};", &format!("JsonShape> = {{\n{entries}}};"));
+    let marker = "KEY_PATHS: Record<string, string[]> = {";
+    let runtime = fill(&runtime, marker, &format!("{marker}{key_paths}"));
     let mut file = format!("// {}\n\n{runtime}\n", heading(schema, language, precision));
     for (name, definition) in &schema.types {
         let (name, export) = &types.names[name.as_str()];
@@ -138,6 +143,20 @@ pub(super) fn client(schema: &Schema, precision: Precision, has_hooks: bool) -> 
          {aliases}\nexport default {class};\n"
     );
     file
+}
+
+/// Returns the methods that choose partitions, for a module with keys.
+fn partitions(class: &str, members: &mut Scope) -> String {
+    let [one, of_key, all] =
+        ["partition", "partitionOf", "partitions"].map(|it| members.add(it.to_owned()));
+    format!(
+        "\n  /** Returns a client for one partition. The first has the number 1. */\n  \
+         {one}(number: number): {class} {{\n    return this.$partition({class}, number);\n  }}\n\
+         \n  /** Returns a client for the partition that has a key. */\n  \
+         {of_key}(key: string | number | bigint): {class} {{\n    return this.$partition({class}, this.$numberOf(key));\n  }}\n\
+         \n  /** Returns a client for each partition. */\n  \
+         {all}(): {class}[] {{\n    return this.$partitions({class});\n  }}\n"
+    )
 }
 
 struct Types<'a> {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins as _builtins
 import contextlib
 import copy
 import os
@@ -28,6 +29,7 @@ from .errors import QuorateError
 from .gathering import _gather
 from .link import _Link, _Token
 from .live import _LiveQuery
+from .partitions import _partition_needed, _places, _route
 from .shapes import _result
 from .work import _JobWorker
 
@@ -46,8 +48,10 @@ class _Client:
         ca: str | os.PathLike[str] | None = None,
         server_name: str | None = None,
         ordered: bool = True,
+        partitions: abc.Sequence[str | abc.Sequence[str]] | None = None,
     ) -> None:
         """`urls` are the addresses of one or more nodes, such as "http://127.0.0.1:7450".
+        For a service with partitions, `partitions` has them instead, in the order of the partitions.
 
         `token` is that of the client, or a function that returns the present token of a user,
         or `None` for a visitor. With `ordered=False`, concurrent commands may take effect in
@@ -57,11 +61,12 @@ class _Client:
         own TLS, `ca` is the path of the cluster's `ca.crt`. `server_name` is the name in the
         certificate, if it lacks the host of the URL. Every node has the name "node".
         """
-        if not urls:
-            raise ValueError("the address of a node is missing")
+        places = _places(urls, partitions)
         tls = None if ca is None and server_name is None else _TlsContext.trusting(ca, server_name)
-        self._link = _Link([url.rstrip("/") for url in urls], token, timeout, tls)
-        self._link.is_ordered = ordered
+        #: A link for each partition.
+        self._links = [_Link(nodes, token, timeout, tls) for nodes in places.values()]
+        for link, place in _builtins.zip(self._links, places, strict=True):
+            link.place, link.is_ordered = place, ordered
 
     def session(self, capabilities: dict[str, str] | None = None) -> Self:
         """Returns a client with a session, such as a worker.
@@ -69,9 +74,22 @@ class _Client:
         The session begins with `requests()`, and the commands of this client then belong to it.
         `capabilities` tell the module what the client can do.
         """
-        session = copy.copy(self)
-        session._link = self._link.fork(capabilities or {})
-        return session
+        return self._with(self._only().fork(capabilities or {}))
+
+    def _partition(self, number: int) -> Self:
+        if not 1 <= number <= len(self._links):
+            raise ValueError(f"the client has partitions 1 to {len(self._links)}, not {number}")
+        return self._with(self._links[number - 1])
+
+    def _with(self, link: _Link) -> Self:
+        client = copy.copy(self)
+        client._links = [link]
+        return client
+
+    def _only(self) -> _Link:
+        if len(self._links) > 1:
+            raise _partition_needed("a session has no key", self._links)
+        return self._links[0]
 
 
 class Quorate(_Client, Generic[_Command, _Request]):
@@ -81,21 +99,23 @@ class Quorate(_Client, Generic[_Command, _Request]):
         return self
 
     def __exit__(self, *_: object) -> None:
-        _close_quietly(self._link)
+        for link in self._links:
+            _close_quietly(link)
 
     def close_session(self) -> None:
         """Ends `requests()`, also in another thread, and closes the session.
 
         The module releases its locks and jobs at once.
         """
-        _close(self._link)
+        for link in self._links:
+            _close(link)
 
     def stream(self, command: _Command) -> abc.Iterator[_Request]:
         """Runs a command in a new session, and returns what the module sends to it.
 
         Leaving the loop closes the session.
         """
-        link = self._link.fork({})
+        link = _route(self._links, "command", "", command).fork({})
         return _Requests(link, _requests(link, command, owns_session=True))
 
     def requests(self, command: _Command | None = None) -> abc.Iterator[_Request]:
@@ -104,27 +124,29 @@ class Quorate(_Client, Generic[_Command, _Request]):
         A request is acknowledged when the next one is asked for. Lost connections are replaced.
         After the loop, the session lasts until it is closed or the client is gone.
         """
-        self._link.begin_loop()
-        return _Requests(self._link, _requests(self._link, command, owns_session=False))
+        link = self._only()
+        link.begin_loop()
+        return _Requests(link, _requests(link, command, owns_session=False))
 
     def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
         """Runs a command. `returns` is the variant of the response that holds the result."""
-        text = _exchange(self._link.command(path, content, key))
-        return _result(text, "response" + path, returns)
+        link = _route(self._links, "command", path, content, key)
+        return _result(_exchange(link.command(path, content, key)), "response" + path, returns)
 
     def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
-        return _result(_exchange(self._link.query(path, content)), "answer" + path, returns)
+        link = _route(self._links, "query", path, content)
+        return _result(_exchange(link.query(path, content)), "answer" + path, returns)
 
     def _live(self, path: str, content: object, returns: str | None) -> _Live[Any]:
         """Answers a query now, and again whenever the answer changes."""
-        link = self._link.fork({})
+        link = _route(self._links, "query", path, content).fork({})
         return _Live(link, _live_results(_LiveQuery(link, path, content, returns)))
 
     def _work(
         self, name: str, handler: abc.Callable[..., object], concurrency: int, *, has_result: bool
     ) -> None:
-        _JobWorker(self._link, name, concurrency, has_result=has_result).run_in_threads(handler)
+        _JobWorker(self._links, name, concurrency, has_result=has_result).run_in_threads(handler)
 
 
 class _AsyncQuorate(_Client, Generic[_Command, _Request]):
@@ -134,22 +156,25 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        with contextlib.suppress(QuorateError):
-            await _async_close(self._link)
+        for link in self._links:
+            with contextlib.suppress(QuorateError):
+                await _async_close(link)
 
     async def close_session(self) -> None:
         """Ends `requests()`, and closes the session.
 
         The module releases its locks and jobs at once.
         """
-        await _async_close(self._link)
+        for link in self._links:
+            await _async_close(link)
 
     def stream(self, command: _Command) -> abc.AsyncGenerator[_Request, None]:
         """Runs a command in a new session, and returns what the module sends to it.
 
         Leaving the loop closes the session.
         """
-        return _async_requests(self._link.fork({}), command, owns_session=True)
+        link = _route(self._links, "command", "", command).fork({})
+        return _async_requests(link, command, owns_session=True)
 
     def requests(self, command: _Command | None = None) -> abc.AsyncGenerator[_Request, None]:
         """Returns what the module sends to this session, each request once and in order.
@@ -158,25 +183,26 @@ class _AsyncQuorate(_Client, Generic[_Command, _Request]):
         Cancelling the wait for a request closes the session. After the loop, the session lasts
         until it is closed or the client is gone.
         """
-        self._link.begin_loop()
-        return _async_requests(self._link, command, owns_session=False)
+        link = self._only()
+        link.begin_loop()
+        return _async_requests(link, command, owns_session=False)
 
     async def _call(self, path: str, content: object, returns: str | None, key: str | None) -> Any:
         """Runs a command. `returns` is the variant of the response that holds the result."""
-        text = await _gather(self._link.command(path, content, key))
-        return _result(text, "response" + path, returns)
+        link = _route(self._links, "command", path, content, key)
+        return _result(await _gather(link.command(path, content, key)), "response" + path, returns)
 
     async def _ask(self, path: str, content: object, returns: str | None) -> Any:
         """Answers a query."""
-        text = await _gather(self._link.query(path, content))
-        return _result(text, "answer" + path, returns)
+        link = _route(self._links, "query", path, content)
+        return _result(await _gather(link.query(path, content)), "answer" + path, returns)
 
     def _live(self, path: str, content: object, returns: str | None) -> _AsyncLive[Any]:
         """Answers a query now, and again whenever the answer changes."""
-        query = _LiveQuery(self._link.fork({}), path, content, returns)
-        return _AsyncLive(_async_live_results(query))
+        link = _route(self._links, "query", path, content).fork({})
+        return _AsyncLive(_async_live_results(_LiveQuery(link, path, content, returns)))
 
     async def _work(
         self, name: str, handler: abc.Callable[..., Any], concurrency: int, *, has_result: bool
     ) -> None:
-        await _JobWorker(self._link, name, concurrency, has_result=has_result).run(handler)
+        await _JobWorker(self._links, name, concurrency, has_result=has_result).run(handler)

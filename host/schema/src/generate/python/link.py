@@ -41,6 +41,8 @@ class _Link:
         self, urls: list[str], token: _Token, timeout: float, tls: _TlsContext | None
     ) -> None:
         self.urls = urls
+        #: The partition that the nodes must be, such as "2 of 4". Empty if any will do.
+        self.place = ""
         self.token = token
         self.timeout = timeout
         self.tls = tls
@@ -79,7 +81,7 @@ class _Link:
         pairs = [f"{name}={value}" for name, value in capabilities.items()]
         link.capabilities = ", ".join(pairs) or self.capabilities
         link.node, link.is_ordered = self.node, self.is_ordered
-        link.has_sequences = self.has_sequences
+        link.has_sequences, link.place = self.has_sequences, self.place
         return link
 
     def command(self, path: str, content: object, key: str | None) -> _Call:
@@ -159,6 +161,7 @@ class _HttpRequest:
             "Authorization": "" if call.token is None else f"Bearer {call.token}",
             "Idempotency-Key": key,
             "Quorate-Session": call.link.session if call.is_command else "",
+            "Quorate-Place": call.link.place,
             **call.headers,
         }
         self.headers = {name: value.strip() for name, value in headers.items() if value}

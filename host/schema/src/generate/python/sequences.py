@@ -104,7 +104,7 @@ def _results_in(lines: list[bytes]) -> abc.Iterator[tuple[int, int, bytes]]:
 
 def _check_refusal(request: _HttpRequest, status: int, calls: int) -> None:
     """Raises if the calls of a refused request should go alone, to get their own errors."""
-    if status < 500 and status not in (401, 429) and (status, calls) != (413, 1):
+    if status < 500 and status not in (401, 412, 429) and (status, calls) != (413, 1):
         # The node is too old, or a proxy lacks the path.
         request.link.alone_until[request.url] = time.monotonic() + _ALONE_TIME
         raise _NotSentError(f"{request.url} refuses `/v1/calls` with the status {status}")

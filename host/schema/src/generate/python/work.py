@@ -23,7 +23,9 @@ from .shapes import _typed
 
 _NOT_ASSIGNED = 0xFFFF000A
 #: Errors with which a cluster refuses a worker, and those with which it refuses a report.
-_WORKER_REFUSED = ("session-refused", "unauthorized", "not-allowed", "forbidden", "tls")
+_WORKER_REFUSED = (
+    "session-refused", "unauthorized", "not-allowed", "forbidden", "tls", "wrong-place",
+)  # fmt: skip
 _REPORT_REFUSED = (
     "application-error", "module-trapped", "invalid-payload", "invalid-request", "unknown-command",
     "too-large",
@@ -56,10 +58,13 @@ class _JobAttempt:
 
 
 class _JobWorker:
-    def __init__(self, link: _Link, name: str, concurrency: int, *, has_result: bool) -> None:
+    def __init__(
+        self, links: list[_Link], name: str, concurrency: int, *, has_result: bool
+    ) -> None:
         if not 1 <= concurrency <= 32:
             raise ValueError(f"a worker runs 1 to 32 jobs at the same time, not {concurrency}")
-        self._link = link
+        #: A link for each partition.
+        self._links = links
         self._name = name
         self._tag = f"quorate.jobs.{name}"
         self._concurrency = concurrency
@@ -83,8 +88,9 @@ class _JobWorker:
     async def run(self, handler: abc.Callable[..., abc.Awaitable[object]]) -> None:
         """Works until SIGTERM or until it is cancelled, and then finishes the running jobs."""
         self._handler, self._loop = handler, asyncio.get_running_loop()
-        reading = asyncio.create_task(self._read())
-        reading.add_done_callback(lambda _: self._stopping.set())
+        readers = [asyncio.create_task(self._read(link)) for link in self._links]
+        for reading in readers:
+            reading.add_done_callback(lambda _: self._stopping.set())
         with _stopped_by_sigterm(self):
             try:
                 await self._stopping.wait()
@@ -93,27 +99,28 @@ class _JobWorker:
                 try:
                     await asyncio.gather(*self._attempts)
                 finally:
-                    reading.cancel()
-                    await asyncio.wait([reading])
+                    for reading in readers:
+                        reading.cancel()
+                    await asyncio.gather(*readers, return_exceptions=True)
                     for renewals in self._held:
                         renewals.cancel()
-        if not reading.cancelled():
-            reading.result()
+        for reading in readers:
+            if not reading.cancelled():
+                reading.result()
 
     def stop(self) -> None:
         self._loop.call_soon_threadsafe(self._stopping.set)
 
-    async def _read(self) -> None:
+    async def _read(self, link: _Link) -> None:
         """Starts the jobs of one session after the other."""
         while True:
-            session = _AsyncQuorate[Any, Any](*self._link.urls)
             capabilities = {"work-on": self._name, "work-slots": str(self._concurrency)}
-            session._link = self._link.fork(capabilities)
+            own = link.fork(capabilities)
             # A node sends up to 10 requests ahead, and each acknowledgement is an entry of the log.
-            session._link.acknowledges_every = 5
+            own.acknowledges_every = 5
             # A slow report must not hold up the others.
-            session._link.is_ordered = False
-            async with session:
+            own.is_ordered = False
+            async with _AsyncQuorate[Any, Any](*own.urls)._with(own) as session:
                 await self._read_session(session)
 
     async def _read_session(self, session: _AsyncQuorate[Any, Any]) -> None:

@@ -3,8 +3,15 @@
 // The class that each generated client extends, and its options.
 
 import type { QuorateError } from "./errors.ts";
-import { ClusterLink } from "./link.ts";
-import { LiveConnection, LiveSubscription } from "./live.ts";
+import { LiveSubscription } from "./live.ts";
+import {
+  type PartitionClient,
+  partitionClients,
+  partitionNeeded,
+  partitionOfKey,
+  type QuoratePartitions,
+  routeCall,
+} from "./partitions.ts";
 import { decode, encode, SHAPES, shapeOf, variantOf } from "./shapes.ts";
 import {
   JobWorker,
@@ -75,14 +82,14 @@ interface QuorateClientOptions {
 /** Calls a module through any node of its cluster. */
 export class Quorate<C, N> {
   // No method of a module has a `$` in its name.
-  private readonly $link: ClusterLink;
-  private readonly $connection: LiveConnection;
+  private readonly $clients: readonly PartitionClient[];
 
-  /** `urls` has the addresses of one or more nodes, such as `http://127.0.0.1:7450`. */
-  constructor(urls: string | string[], options: QuorateClientOptions = {}) {
-    const trimmed = [urls].flat().map((url) => url.replace(/\/+$/, ""));
-    this.$link = new ClusterLink(trimmed, { ...options });
-    this.$connection = new LiveConnection(this.$link);
+  /**
+   * `urls` has the addresses of one or more nodes, such as `http://127.0.0.1:7450`. For a service with
+   * partitions, it is `{ partitions: [...] }`.
+   */
+  constructor(urls: string | string[] | QuoratePartitions, options: QuorateClientOptions = {}) {
+    this.$clients = partitionClients(urls, options);
   }
 
   /**
@@ -90,12 +97,14 @@ export class Quorate<C, N> {
    * commands of this client then belong to it. `capabilities` tell the module what the client can do.
    */
   session(capabilities: Record<string, string> = {}): this {
-    return Object.assign(Object.create(this), { $link: this.$link.fork(capabilities) });
+    const { link, live } = this.$only();
+    const $clients = [{ link: link.fork(capabilities), live }];
+    return Object.assign(Object.create(this), { $clients });
   }
 
   /** Ends `requests()`, and closes the session. The module releases its locks and jobs at once. */
-  closeSession(): Promise<void> {
-    return this.$link.close();
+  async closeSession(): Promise<void> {
+    await Promise.all(this.$clients.map(({ link }) => link.close()));
   }
 
   /**
@@ -103,7 +112,8 @@ export class Quorate<C, N> {
    * the session.
    */
   stream(command: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
-    return this.$link.fork({}).requests(command, options, true);
+    const { link } = routeCall(this.$clients, "command", "", command);
+    return link.fork({}).requests(command, options, true);
   }
 
   /**
@@ -112,7 +122,7 @@ export class Quorate<C, N> {
    * session lasts until it is closed or the program ends.
    */
   requests(command?: C, options: QuorateStreamOptions = {}): AsyncGenerator<N, void, void> {
-    return this.$link.requests(command, options, false);
+    return this.$only().link.requests(command, options, false);
   }
 
   /** Runs a command. `returns` is the variant of the response that holds the result. */
@@ -122,7 +132,9 @@ export class Quorate<C, N> {
     returns: string | undefined,
     options: Options = {},
   ): Promise<T> {
-    return variantOf(await this.$link.call(path, content, options), returns) as T;
+    const applied = options.key ? "unknown" : "no";
+    const { link } = routeCall(this.$clients, "command", path, content, applied);
+    return variantOf(await link.call(path, content, options), returns) as T;
   }
 
   /** Answers a query. */
@@ -132,7 +144,8 @@ export class Quorate<C, N> {
     returns: string | undefined,
     options: Options = {},
   ): Promise<T> {
-    return variantOf(await this.$link.ask(path, content, options), returns) as T;
+    const { link } = routeCall(this.$clients, "query", path, content);
+    return variantOf(await link.ask(path, content, options), returns) as T;
   }
 
   /** Does the jobs of one kind. Without `hasResult`, the result of `handler` is not sent. */
@@ -143,7 +156,8 @@ export class Quorate<C, N> {
     options: QuorateWorkOptions = {},
   ): Promise<void> {
     const quiet: typeof handler = async (payload, job) => void (await handler(payload, job));
-    const worker = new JobWorker(this.$link, name, hasResult ? handler : quiet, options);
+    const links = this.$clients.map(({ link }) => link);
+    const worker = new JobWorker(links, name, hasResult ? handler : quiet, options);
     return options.signal ? worker.run(options.signal) : workUntilSignal(worker);
   }
 
@@ -159,7 +173,29 @@ export class Quorate<C, N> {
     const query = path === "" ? (body ?? "null") : body === undefined ? name : `{${name}:${body}}`;
     const shape = SHAPES[`answer${path}`] ?? shapeOf("answer");
     const read = (answer: unknown) => variantOf(decode(answer, shape), returns);
-    return this.$connection.subscribe(new LiveSubscription(query, read, options));
+    const { live } = routeCall(this.$clients, "query", path, content);
+    return live.subscribe(new LiveSubscription(query, read, options));
+  }
+
+  /** Returns a client for one partition, with the connections of this client. */
+  protected $partition<T extends object>(Class: new (urls: string[]) => T, number: number): T {
+    const client = this.$clients[number - 1];
+    if (client !== undefined) return Object.assign(new Class([]), { $clients: [client] });
+    throw new RangeError(`the client has partitions 1 to ${this.$clients.length}, not ${number}`);
+  }
+
+  protected $partitions<T extends object>(Class: new (urls: string[]) => T): T[] {
+    return this.$clients.map((_, at) => this.$partition(Class, at + 1));
+  }
+
+  protected $numberOf(key: string | number | bigint): number {
+    const exact = typeof key === "number" ? encode(key, "integer", "no") : key;
+    return partitionOfKey(exact, this.$clients.length);
+  }
+
+  private $only(): PartitionClient {
+    if (this.$clients.length > 1) throw partitionNeeded("a session has no key", this.$clients);
+    return this.$clients[0] as PartitionClient;
   }
 }
 

@@ -301,7 +301,7 @@ class CallQueue {
     const { status, headers } = response;
     const failure = problem(status, await response.text(), headers.get("retry-after"));
     const isTooLarge = status === 413 && calls.length === 1;
-    if (status >= 500 || status === 401 || status === 429 || isTooLarge) throw failure;
+    if (status >= 500 || [401, 412, 429].includes(status) || isTooLarge) throw failure;
     // The node is too old, or a proxy lacks the path. Alone, each call gets its own error.
     this.link.sendAlone(node, ALONE_TIME);
     throw new AttemptFailure(failure.type, failure.message, "attempt", true);

@@ -25,6 +25,8 @@ const SESSION_TIMEOUT = 90_000;
 /** The nodes of a cluster, and a session with it. */
 class ClusterLink {
   readonly urls: string[];
+  /** The partition that the nodes must be, such as `2 of 4`. Empty if any will do. */
+  readonly place: string;
   /** An acknowledgement covers all earlier requests, so a worker sends only some. */
   acknowledgesEvery = 1;
   private readonly options: QuorateClientOptions;
@@ -45,14 +47,15 @@ class ClusterLink {
   private readonly unordered = new CallQueue(this, "unordered");
   private readonly aloneUntil = new Map<string, number>();
 
-  constructor(urls: string[], options: QuorateClientOptions) {
+  constructor(urls: string[], options: QuorateClientOptions, place: string) {
     this.urls = urls;
+    this.place = place;
     this.options = options;
   }
 
   /** Returns a link to the same nodes, for a new session. */
   fork(capabilities: Record<string, string>): ClusterLink {
-    const link = new ClusterLink(this.urls, this.options);
+    const link = new ClusterLink(this.urls, this.options, this.place);
     const pairs = Object.entries(capabilities).map(([name, value]) => `${name}=${value}`);
     link.capabilities = pairs.join(", ") || this.capabilities;
     link.node = this.node;
@@ -400,7 +403,8 @@ class ClusterLink {
     const { ca, serverName } = this.options;
     const headers: Record<string, string> = { "content-type": "application/json" };
     const authorization = token === undefined ? "" : `Bearer ${token}`;
-    for (const [name, value] of Object.entries({ ...fields, authorization })) {
+    const all = { ...fields, authorization, "quorate-place": this.place };
+    for (const [name, value] of Object.entries(all)) {
       if (/[^\t -\xff]/.test(value.trim())) {
         const message = `the header ${name} has a character that HTTP does not allow`;
         throw new AttemptFailure("invalid-request", message, "call", true);

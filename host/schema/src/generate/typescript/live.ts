@@ -106,10 +106,16 @@ class LiveSubscription {
   }
 }
 
-/** The subscription behind each loop. */
-const SUBSCRIPTIONS = new WeakMap<object, LiveSubscription>();
+/** A subscription, and the connection that serves it. */
+interface RoutedSubscription {
+  readonly subscription: LiveSubscription;
+  readonly live: LiveConnection;
+}
 
-/** The live queries of a client. They share one stream, unless it is full. */
+/** The subscription behind each loop. */
+const SUBSCRIPTIONS = new WeakMap<object, RoutedSubscription>();
+
+/** The live queries of a client in one partition. They share one stream, unless it is full. */
 class LiveConnection {
   readonly link: ClusterLink;
   /** Position in `urls` of the node that is asked next. */
@@ -143,7 +149,7 @@ class LiveConnection {
       stop();
       return leave(value);
     };
-    SUBSCRIPTIONS.set(generator, subscription);
+    SUBSCRIPTIONS.set(generator, { subscription, live: this });
     const latest = { get: () => subscription.latest };
     return Object.defineProperty(generator, "latest", latest) as QuorateLiveQuery<T>;
   }
@@ -175,4 +181,4 @@ class LiveConnection {
   }
 }
 
-export { LiveConnection, LiveSubscription, SUBSCRIPTIONS };
+export { LiveConnection, LiveSubscription, type RoutedSubscription, SUBSCRIPTIONS };

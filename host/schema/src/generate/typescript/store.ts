@@ -2,7 +2,12 @@
 
 import type { Options, Quorate, QuorateLiveQuery } from "./client.ts";
 import { QuorateError } from "./errors.ts";
-import { type LiveConnection, LiveSubscription, SUBSCRIPTIONS } from "./live.ts";
+import {
+  type LiveConnection,
+  LiveSubscription,
+  type RoutedSubscription,
+  SUBSCRIPTIONS,
+} from "./live.ts";
 import {
   LivePages,
   NO_PAGES,
@@ -10,6 +15,7 @@ import {
   type PageQuery,
   type QuoratePagesState,
 } from "./live-pages.ts";
+import { type PartitionClient, routeCall } from "./partitions.ts";
 
 /** Time for which a query outlasts its last reader, in milliseconds. */
 const LINGER_TIME = 5_000;
@@ -53,26 +59,33 @@ interface StoreEntry {
 
 const NO_ANSWER: QuorateLiveState<never> = { data: undefined, error: undefined, isStale: false };
 
+/** A query without a key has another answer in each partition. */
+function sourceKey(kind: string, { subscription, live }: RoutedSubscription): string {
+  return `${kind}${live.link.place} ${subscription.query}`;
+}
+
 /** Shares equal live queries. All answers of an event change before any listener is called. */
 class QuorateStore {
   /** `isConnected` is undefined while no live query has tried to connect. */
   readonly connection: QuorateSource<{ readonly isConnected: boolean | undefined }>;
   private readonly client: Quorate<never, unknown>;
-  private readonly live: LiveConnection;
+  private readonly partitions: readonly PartitionClient[];
   private readonly entries = new Map<string, StoreEntry>();
   /** The keys of entries without a listener, oldest first. */
   private readonly lingering = new Map<string, ReturnType<typeof setTimeout>>();
   /** The keys of entries that must be read again. */
   private readonly changed = new Set<string>();
-  private readonly subscriptions = new Set<LiveSubscription>();
-  private readonly lists = new Set<{ isChanging: boolean }>();
+  private readonly subscriptions = new Map<LiveSubscription, LiveConnection>();
+  private readonly lists = new Map<{ isChanging: boolean }, LiveConnection>();
   private isClosed = false;
 
   constructor(client: Quorate<never, unknown>) {
     this.client = client;
-    this.live = (client as unknown as { $connection: LiveConnection }).$connection;
+    this.partitions = (client as unknown as { $clients: PartitionClient[] }).$clients;
     const read = () => {
-      const states = [...this.subscriptions].map((it) => (it.ending ? undefined : it.isConnected));
+      const states = [...this.subscriptions].map(([it]) =>
+        it.ending ? undefined : it.isConnected,
+      );
       return { isConnected: states.includes(false) ? false : states.find(Boolean) };
     };
     const start = () => ({ read, stop() {} });
@@ -85,7 +98,7 @@ class QuorateStore {
     ...[args]: LiveArguments<Parts>
   ): QuorateSource<QuorateLiveState<T>> {
     const query = this.prepare(method, args);
-    return this.source<QuorateLiveState<T>>(`query ${query.query}`, NO_ANSWER, (onChange) => {
+    return this.source<QuorateLiveState<T>>(sourceKey("query", query), NO_ANSWER, (onChange) => {
       const it = this.follow(query, onChange);
       const read = () => {
         return { data: it.latest as T, error: it.error, isStale: it.isConnected === false };
@@ -98,10 +111,11 @@ class QuorateStore {
   pages<Args, T>(method: PageQuery<Args, T>, ...[args]: PageArguments<Args>) {
     const page = (after?: string, until?: string) =>
       this.prepare(method, { ...args, after, until });
-    return this.source<QuoratePagesState<T>>(`pages ${page().query}`, NO_PAGES, (onChange) => {
+    const first = page();
+    return this.source<QuoratePagesState<T>>(sourceKey("pages", first), NO_PAGES, (onChange) => {
       const follow = (after?: string, until?: string) => this.follow(page(after, until), onChange);
       const list = new LivePages<T>(follow, (it) => this.leave(it), onChange);
-      this.lists.add(list);
+      this.lists.set(list, first.live);
       const stop = () => {
         this.lists.delete(list);
         list.stop();
@@ -118,22 +132,21 @@ class QuorateStore {
     command: (...parts: Parts) => Promise<Result>,
     ...parts: Parts
   ): Promise<Result> {
-    // The index stays unknown for a function that is no method of the client.
+    // The index and the partition stay unknown for a function that is no method of the client.
     let index = Infinity;
+    let { partitions } = this;
     type Traced = Options & { onIndex?(index: number): void };
     const client = this.client as unknown as { call(...parts: unknown[]): unknown };
     const call = (path: string, content: unknown, returns: unknown, options?: Traced) => {
       const onIndex = (known: number) => {
         index = known;
+        partitions = [routeCall(this.partitions, "command", path, content)];
         options?.onIndex?.(known);
       };
       return client.call(path, content, returns, { ...options, onIndex });
     };
     const result = await command.apply(Object.assign(Object.create(client), { call }), parts);
-    // A list keeps its old items while it splits a page.
-    while ((await this.live.include(index)) && [...this.lists].some((it) => it.isChanging)) {
-      index = Infinity;
-    }
+    await Promise.all(partitions.map(({ live }) => this.include(live, index)));
     return result;
   }
 
@@ -143,32 +156,41 @@ class QuorateStore {
     for (const key of this.lingering.keys()) this.drop(key);
   }
 
+  private async include(live: LiveConnection, index: number): Promise<void> {
+    // A list keeps its old items while it splits a page.
+    const isChanging = () => [...this.lists].some(([it, own]) => own === live && it.isChanging);
+    for (let at = index; (await live.include(at)) && isChanging(); ) at = Infinity;
+  }
+
   /** Returns a subscription that has not begun. If the arguments are invalid, it has ended. */
-  private prepare(method: LiveMethod<never, unknown>, args: unknown): LiveSubscription {
+  private prepare(method: LiveMethod<never, unknown>, args: unknown): RoutedSubscription {
     try {
       const prepared = SUBSCRIPTIONS.get(Reflect.apply(method, this.client, [args]));
       if (prepared === undefined) throw new TypeError("expected a method of the client's `live`");
-      return prepared;
+      // The method may be that of another client, such as one without the user's token.
+      const own = this.partitions.find(({ link }) => link.place === prepared.live.link.place);
+      return { ...prepared, live: own?.live ?? prepared.live };
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
       const invalid = new LiveSubscription(error.message, () => {}, {});
       invalid.end(error);
-      return invalid;
+      return { subscription: invalid, live: (this.partitions[0] as PartitionClient).live };
     }
   }
 
-  private follow(prepared: LiveSubscription, onChange: () => void): LiveSubscription {
+  private follow(routed: RoutedSubscription, onChange: () => void): LiveSubscription {
+    const { subscription: prepared, live } = routed;
     if (prepared.ending !== undefined) return prepared;
     const subscription = new LiveSubscription(prepared.query, prepared.read, { onError() {} });
     subscription.wake = onChange;
-    this.subscriptions.add(subscription);
-    this.live.add(subscription);
+    this.subscriptions.set(subscription, live);
+    live.add(subscription);
     return subscription;
   }
 
   private leave(subscription: LiveSubscription): void {
+    this.subscriptions.get(subscription)?.remove(subscription);
     this.subscriptions.delete(subscription);
-    this.live.remove(subscription);
   }
 
   private source<State extends object>(

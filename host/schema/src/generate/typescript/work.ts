@@ -41,7 +41,8 @@ interface JobRequest {
 
 const NOT_ASSIGNED = 0xffff_000a;
 /** Errors with which a cluster refuses a worker, and those with which it refuses a report. */
-const WORKER_REFUSED = /^(session-refused|unauthorized|not-allowed|forbidden|tls|invalid-request)$/;
+const WORKER_REFUSED =
+  /^(session-refused|unauthorized|not-allowed|forbidden|tls|invalid-request|wrong-place)$/;
 const REPORT_REFUSED =
   /^(application-error|module-trapped|invalid-payload|unknown-command|too-large|large-number)$/;
 /** A slow report must not hold up the others. */
@@ -50,7 +51,8 @@ const REPORT_OPTIONS = { timeout: 60_000, ordered: false };
 class JobGivenUp extends Error {}
 
 class JobWorker {
-  private readonly link: ClusterLink;
+  /** A link for each partition. */
+  private readonly links: ClusterLink[];
   private readonly name: string;
   private readonly handler: QuorateJobHandler<never, unknown>;
   private readonly concurrency: number;
@@ -63,7 +65,7 @@ class JobWorker {
   private isStopping = false;
 
   constructor(
-    link: ClusterLink,
+    links: ClusterLink[],
     name: string,
     handler: QuorateJobHandler<never, unknown>,
     { concurrency = 1, onError }: QuorateWorkOptions,
@@ -71,7 +73,7 @@ class JobWorker {
     if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > 32) {
       throw new RangeError(`a worker runs 1 to 32 jobs at the same time, not ${concurrency}`);
     }
-    this.link = link;
+    this.links = links;
     this.name = name;
     this.handler = handler;
     this.concurrency = concurrency;
@@ -83,20 +85,20 @@ class JobWorker {
   async run(stop: AbortSignal): Promise<void> {
     if (stop.aborted) return;
     const end = new AbortController();
-    const reading = this.read(end.signal);
-    await Promise.race([reading.catch(() => {}), aborted(stop)]);
+    const readers = this.links.map((link) => this.read(link, end.signal));
+    await Promise.race([Promise.all(readers).catch(() => {}), aborted(stop)]);
     this.isStopping = true;
     await Promise.all(this.attempts);
     end.abort();
-    await reading.finally(() => {
-      for (const renewals of this.held) clearInterval(renewals);
-    });
+    await Promise.allSettled(readers);
+    for (const renewals of this.held) clearInterval(renewals);
+    await Promise.all(readers);
   }
 
   /** Starts the jobs of one session after the other. */
-  private async read(signal: AbortSignal): Promise<void> {
+  private async read(link: ClusterLink, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      const session = this.link.fork({ "work-on": this.name, "work-slots": `${this.concurrency}` });
+      const session = link.fork({ "work-on": this.name, "work-slots": `${this.concurrency}` });
       // A node sends up to 10 requests ahead, and each acknowledgement is an entry of the log.
       session.acknowledgesEvery = 5;
       // A session outlasts an outage, but its new stream repeats the last requests.

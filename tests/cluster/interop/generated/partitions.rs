@@ -1,0 +1,46 @@
+//! Generated clients of a service with partitions.
+
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+
+use super::project::Project;
+
+const GOLDEN: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../guest-sdk/tests/golden/partitions.json");
+
+/// Answers a call with the first part of its path, and its header `Quorate-Place`.
+fn tell_route(mut stream: &TcpStream) -> io::Result<()> {
+    let mut reader = BufReader::new(stream);
+    let lines = reader.by_ref().lines().map_while(Result::ok);
+    let head: Vec<String> =
+        lines.take_while(|line| !line.is_empty()).map(|line| line.to_lowercase()).collect();
+    let header = |name| head.iter().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+    reader.read_exact(&mut vec![0; header("content-length: ").parse().unwrap_or_default()])?;
+    let (prefix, path) = header("post /").split_once('/').unwrap_or_default();
+    // The clients then send each call alone.
+    let status = if path.starts_with("v1/calls") { "404 Not Found" } else { "200 OK" };
+    let body = format!("\"{prefix}: {}\"", header("quorate-place: "));
+    let length = body.len();
+    let head = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {length}");
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())
+}
+
+#[test]
+#[ignore = "soak"]
+fn clients_route_the_golden_keys_to_their_partitions() {
+    let project = Project::new();
+    project.copy(&["partitions/keys.json", "partitions/golden.ts", "partitions/golden.py"]);
+    let module = include_str!("echo.wat").replace("NAME", "keys");
+    project.write("keys.wasm", wat::parse_str(module).unwrap());
+    project.quorate(&["module", "schema", "keys.wasm", "--from", "keys.json"]);
+    project.generate("keys", "keys.wasm", &["--dates"]);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            // A client may open a connection that it does not use.
+            std::thread::spawn(move || tell_route(&stream));
+        }
+    });
+    project.check_and_run("golden", &[url, GOLDEN.to_owned()]);
+}

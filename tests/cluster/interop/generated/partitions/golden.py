@@ -1,0 +1,50 @@
+# The server answers each call with the first part of its path, and its header `Quorate-Place`.
+
+import asyncio
+import datetime
+import json
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+from keys import AsyncKeys, Keys, QuorateError
+
+url, file = sys.argv[1:]
+
+
+def urls(count: int) -> list[str]:
+    return [f"{url}/p{number}/" for number in range(1, count + 1)]
+
+
+def failure(call: Callable[[], object]) -> str:
+    try:
+        call()
+    except QuorateError as error:
+        return error.type
+    except ValueError:
+        return "ValueError"
+    return "none"
+
+
+for case in json.loads(Path(file).read_text()):
+    key = case["key"]
+    for count, partition in case["partitions"].items():
+        keys = Keys(partitions=urls(int(count)))
+        expected = f"p{partition}: {partition} of {count}"
+        assert keys.query.text(to={"name": key}) == expected, key
+        assert keys.partition_of(key).reset() == expected, key
+        if key.removeprefix("-").isdecimal():
+            assert keys.query.integer(int(key)) == expected, key
+            query = AsyncKeys(partitions=urls(int(count))).query.integer(int(key))
+            assert asyncio.run(query) == expected, key
+
+keys = Keys(partitions=urls(64))
+time = datetime.datetime.fromtimestamp(42, datetime.UTC)
+assert keys.query.time(time) == keys.query.integer(42_000_000)
+assert failure(keys.reset) == failure(keys.session) == "partition-needed"
+assert failure(lambda: keys.query.text(to=json.loads("{}"))) == "invalid-payload"
+assert failure(lambda: keys.partition(0)) == "ValueError"
+assert failure(lambda: Keys(partitions=urls(65))) == "ValueError"
+assert failure(lambda: Keys(partitions=url)) == "ValueError"
+assert [it.reset() for it in Keys(partitions=urls(2)).partitions()] == ["p1: 1 of 2", "p2: 2 of 2"]
+assert Keys(f"{url}/alone").reset() == "alone: "
