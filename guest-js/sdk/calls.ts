@@ -4,15 +4,19 @@ import { type ReadContext, synchronous } from "./context.ts";
 import { malformedPayload, Refusal } from "./errors.ts";
 import { isOpenToUsers, type ModuleFunction } from "./functions.ts";
 import { inputJson } from "./payloads.ts";
+import { checkOwned, relyOnPlace, storedPlace } from "./place.ts";
 import { type Bytes, host, isInModule } from "./runtime.ts";
 import { BAD, inside, reason, wrongType } from "./types/mismatch.ts";
 import { isObject, kebabCase } from "./types/object.ts";
 import type { Shape } from "./types/shape.ts";
-import { encodeJson } from "./types/type.ts";
+import { encodeJson, Type } from "./types/type.ts";
 
 const { inputCall, toJsonAs } = host;
 
 const NO_FIELDS = Object.freeze({});
+
+/** The result of a reserved function that writes its JSON itself. */
+export const ENCODED = new Type<Bytes>({ read: () => BAD, write: () => BAD, schema: () => ({}) });
 
 export interface NamedFunction extends ModuleFunction {
   /** The name for clients. */
@@ -57,7 +61,8 @@ export class Calls {
 
   /** Adds a function of the library. The schema does not list it. */
   reserve(name: string, declared: ModuleFunction): void {
-    if (this.unnamed) throw new TypeError(`a module with typed jobs cannot have an unnamed ${this.kind}`);
+    if (this.unnamed)
+      throw new TypeError(`a module with typed jobs, keys or messages cannot have an unnamed ${this.kind}`);
     if (this.byName[name]) throw new TypeError(`the name ${name} is reserved`);
     const handler = declared.definition.handler as NamedFunction["handler"];
     this.byName[name] = [{ ...declared, name, start: `{"${name}":`, handler }, declared.args.shape, false];
@@ -126,11 +131,12 @@ export class Calls {
     const call = this.read(offset);
     const callee = call[0];
     const args = call[1];
+    if (callee.key) checkOwned(this.kind === "command" ? relyOnPlace() : storedPlace(), callee.key.of(args));
     checkSender(callee, args, cx);
     const result = callee.handler(cx, args);
     return (
       toJsonAs(callee.returns.shape, result, "\0") ??
-      `\0${encodeJson(callee.returns, synchronous(result), `the result of ${callee.name}`)}`
+      `\0${callee.returns === ENCODED ? result : encodeJson(callee.returns, synchronous(result), `the result of ${callee.name}`)}`
     );
   }
 

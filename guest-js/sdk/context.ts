@@ -2,6 +2,7 @@
 
 import { toUuid } from "./bytes.ts";
 import { Refusal } from "./errors.ts";
+import { owns, type Place, storedPlace } from "./place.ts";
 import { type Bytes, host } from "./runtime.ts";
 import { emit } from "./store/store.ts";
 import type { Json } from "./types/containers.ts";
@@ -54,6 +55,17 @@ export class ReadContext {
   /** The position of the operation in its log entry. */
   get position(): number {
     return host.position();
+  }
+
+  /** The place of this cluster. `undefined` during `init`, and in a service that was deployed as a single cluster. */
+  get place(): Place | undefined {
+    return storedPlace();
+  }
+
+  /** Returns true if a key, a string or an integer, belongs to this partition. Always true without partitions. */
+  owns(key: string | number | bigint): boolean {
+    if (typeof key === "number" && !Number.isSafeInteger(key)) throw new RangeError(`${key} cannot be a key`);
+    return owns(storedPlace(), `${key}`);
   }
 
   /** Returns the session of the sender, or refuses the command. */

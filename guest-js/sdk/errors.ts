@@ -20,7 +20,7 @@ export class Refusal extends Error {
   static readonly MALFORMED_STATE = 0xffff_0002;
   /** An encoded key has more than 1,024 bytes. */
   static readonly KEY_TOO_LONG = 0xffff_0004;
-  /** A value has more than 1 MiB or 100 levels, or a job more than 128 KiB. */
+  /** A value has more than 1 MiB or 100 levels, or a job or message more than 128 KiB. */
   static readonly VALUE_TOO_LARGE = 0xffff_0005;
   /** The module does not have this migration. */
   static readonly NO_MIGRATION = 0xffff_0006;
@@ -38,6 +38,16 @@ export class Refusal extends Error {
   static readonly FORBIDDEN = 0xffff_000c;
   /** `patch` has found no row with this key. */
   static readonly NO_ROW = 0xffff_000d;
+  /** The key of a command or query belongs to another partition, which the message names. */
+  static readonly WRONG_PARTITION = 0xffff_000e;
+  /** Too many messages of an outbox wait for their receiver. */
+  static readonly OUTBOX_FULL = 0xffff_000f;
+  /** An operator has returned the message to its sender. It had no effect on the receiver. */
+  static readonly RETURNED = 0xffff_0010;
+  /** The cluster has another place, or has data that cannot become a partition. */
+  static readonly WRONG_PLACE = 0xffff_0011;
+  /** An operator's command does not fit the state of the messages between two partitions. */
+  static readonly WRONG_PAIR_STATE = 0xffff_0012;
 
   readonly code: number;
 

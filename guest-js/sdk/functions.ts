@@ -1,18 +1,19 @@
 // Commands and queries, as the author of a module declares them.
 
 import type { Context, ReadContext, User } from "./context.ts";
+import { type KeyField, keyField } from "./place.ts";
 import { mismatch } from "./types/mismatch.ts";
 import { type Fields, type ObjectOf, object } from "./types/object.ts";
 import { Kind, OTHER } from "./types/shape.ts";
 import { type AnyType, type Exact, type Infer, Type } from "./types/type.ts";
 
-type Args = Fields | AnyType;
+export type Args = Fields | AnyType;
 type NoArgs = Record<never, never>;
 // biome-ignore lint/suspicious/noConfusingVoidType: `void` alone would allow any result, even a promise.
 export type NoResult = void | undefined;
 
 /** The arguments as the handler gets them. */
-type Received<A extends Args> = A extends AnyType ? Infer<A> : A extends Fields ? ObjectOf<A> : never;
+export type Received<A extends Args> = A extends AnyType ? Infer<A> : A extends Fields ? ObjectOf<A> : never;
 /** The arguments as a client sends them. */
 type Sent<A extends Args> = A extends AnyType
   ? Infer<A>
@@ -25,6 +26,8 @@ export interface FunctionDefinition<C, A extends Args, R, U extends boolean = bo
   description?: string;
   /** The fields of the argument. With a single type instead, clients send only its value: `{"add":5}`. */
   args?: A;
+  /** The string or integer that selects the partition: `"account"`, `"order.id"`, or `""` for the only value. */
+  key?: string;
   /** The type of the result. Without it, clients receive `null`. */
   returns?: AnyType<R>;
   /** Opens the function to the users for whom this returns true. Clients always pass. */
@@ -51,6 +54,7 @@ export interface ModuleFunction<Kind = string, I = unknown, R = unknown> {
   readonly form: "none" | "fields" | "value";
   /** The number of fields that a client must send. */
   readonly requiredFields: number;
+  readonly key: KeyField | undefined;
   readonly definition: Omit<FunctionDefinition<never, never, unknown>, "args" | "returns">;
 }
 
@@ -72,9 +76,11 @@ function declared<Kind, C, A extends Args, R, U extends boolean>(
   }
   const { args = {}, returns = noResult } = definition;
   const fields = args instanceof Type ? undefined : Object.values<AnyType>(args);
+  const type = args instanceof Type ? args : object(args);
   return {
     kind,
-    args: args instanceof Type ? args : object(args),
+    args: type,
+    key: keyField(type, definition.key),
     returns,
     form: fields === undefined ? "value" : fields.length === 0 ? "none" : "fields",
     requiredFields: fields?.filter((field) => field.presence === "required").length ?? 0,

@@ -3,6 +3,7 @@
 import type { Context, Ignored } from "./context.ts";
 import type { ErrorClass } from "./errors.ts";
 import type { ModuleFunction } from "./functions.ts";
+import type { MessageHandler } from "./messages/inbox.ts";
 import { registry } from "./registry.ts";
 import type { Migration } from "./store/migration.ts";
 
@@ -17,6 +18,10 @@ export type SessionEnd = "expired" | "closed-by-client" | "closed-by-module" | "
 export interface ModuleDefinition<C extends Commands = Commands, Q extends Queries = Queries> {
   commands?: C;
   queries?: Q;
+  /** The messages that the module accepts from other services and partitions. */
+  messages?: Record<string, MessageHandler>;
+  /** The only client that may carry messages, on a cluster with identities. By default `relay`. */
+  relay?: string;
   /** The version of the stored data, 1 by default. Increase it if an older module could not read the data. */
   stateVersion?: number;
   /** Converts the data of each of these state versions to the present one. */

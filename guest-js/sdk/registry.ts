@@ -1,6 +1,7 @@
 // Everything that the top-level code of a module declares, in order.
 
 import type { ErrorClass } from "./errors.ts";
+import type { OutboxInterface } from "./messages/outbox.ts";
 import type { Requests } from "./requests.ts";
 import type { Collection } from "./store/collection.ts";
 import type { Schedule } from "./store/schedules.ts";
@@ -16,6 +17,7 @@ interface Registry {
   errors: ErrorClass[];
   requests: Requests<unknown>[];
   jobs: JobsInterface[];
+  outboxes: OutboxInterface[];
 }
 
 export const registry: Registry = {
@@ -26,6 +28,7 @@ export const registry: Registry = {
   errors: [],
   requests: [],
   jobs: [],
+  outboxes: [],
 };
 
 export const phase = { current: "loading" as "loading" | "running" | "migrating" };

@@ -2,6 +2,9 @@
 
 import type { Calls, NamedFunction } from "./calls.ts";
 import { isOpenToUsers } from "./functions.ts";
+import type { Handlers } from "./messages/inbox.ts";
+import { messagesSchema, outboxesSchema } from "./messages/reserved.ts";
+import { partitioning } from "./place.ts";
 import { registry } from "./registry.ts";
 import { host } from "./runtime.ts";
 import type { JobsInterface } from "./store/typed-jobs.ts";
@@ -10,7 +13,7 @@ import { Definitions, type JsonSchema } from "./types/definitions.ts";
 const NULL = { type: "null" };
 
 /** Returns the types that clients send, and those that they receive. The build joins the two parts. */
-export function schemaOf(commands: Calls, queries: Calls): object {
+export function schemaOf(commands: Calls, queries: Calls, handlers: Handlers): object {
   const sent = new Definitions("sent");
   const received = new Definitions("received");
   const [command, query] = [calls(commands, sent), calls(queries, sent)];
@@ -28,6 +31,8 @@ export function schemaOf(commands: Calls, queries: Calls): object {
       : undefined;
   const payloads = ofJobs(({ payload }) => payload.schema(received));
   const jobResults = ofJobs(({ returns }) => returns?.schema(sent) ?? NULL);
+  const messages = partitioning.isUsed ? messagesSchema(handlers, sent) : undefined;
+  const outboxes = partitioning.isUsed ? outboxesSchema(received) : undefined;
   // Last, when the names of the module's own types are known.
   const named = (schema: JsonSchema, name: string, description: string) =>
     "oneOf" in schema && !sent.has(name) && !received.has(name)
@@ -38,6 +43,7 @@ export function schemaOf(commands: Calls, queries: Calls): object {
       command: named(command, "Command", "A command."),
       query: named(query, "Query", "A query."),
       "job-results": jobResults,
+      messages,
       $defs: sent.schemas,
     },
     received: {
@@ -47,6 +53,7 @@ export function schemaOf(commands: Calls, queries: Calls): object {
       request: registry.requests[0]?.variant === undefined ? (requests[0] ?? NULL) : { oneOf: requests },
       errors,
       jobs: payloads,
+      outboxes,
       $defs: received.schemas,
     },
   };
@@ -75,6 +82,7 @@ function calls({ functions, unnamed }: Calls, sent: Definitions): JsonSchema {
       ...call,
       description: definition.description,
       "x-aliases": definition.aliases,
+      "x-key": callee.key?.path,
       ...access(callee),
     };
   });

@@ -3,7 +3,10 @@
 import "./console.ts";
 import { Calls } from "./calls.ts";
 import { exportsOf } from "./exports.ts";
+import { handlersByName } from "./messages/inbox.ts";
+import { reserveCalls } from "./messages/reserved.ts";
 import type { Module } from "./module.ts";
+import { partitioning } from "./place.ts";
 import { phase, registry } from "./registry.ts";
 import { host } from "./runtime.ts";
 import { schemaOf } from "./schema.ts";
@@ -15,6 +18,10 @@ export function start(module: Module, { name, version }: { name: string; version
   const commands = new Calls("command", module.commands);
   for (const { tag, report } of registry.jobs) commands.reserve(tag, report);
   const queries = new Calls("query", module.queries);
+  const handlers = handlersByName(module.messages);
+  const hasKeys = [...commands.functions.values(), ...queries.functions.values()].some(({ key }) => key);
+  partitioning.isUsed = hasKeys || handlers.size > 0 || registry.outboxes.length > 0;
+  if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const stateVersion = module.stateVersion ?? 1;
   const versions = (migrations = {}) => Object.keys(migrations).map(Number);
   phase.current = "running";
@@ -29,7 +36,7 @@ export function start(module: Module, { name, version }: { name: string; version
       codec: "json",
       sdk: VERSION,
     },
-    schema: schemaOf(commands, queries),
+    schema: schemaOf(commands, queries, handlers),
     exports: exportsOf(module, commands, queries),
   });
 }

@@ -19,6 +19,7 @@ import { t } from "./types/t.ts";
 import type { AnyType } from "./types/type.ts";
 
 export { SimulationError, Trap } from "./test/failures.ts";
+export { partitionOf, type Service, type ServiceOptions, Services } from "./test/services.ts";
 export type { JobAttempt, LogLine };
 
 type Methods<Functions> = {

@@ -42,7 +42,7 @@ test("the code of the manual compiles, and passes its tests", () => {
       appendFileSync(join(project, file), code);
     }
   }
-  const pages = ["data", "jobs", "migrations", "users"].map((page) => `docs/build/${page}.md`);
+  const pages = ["data", "jobs", "messages", "migrations", "users"].map((page) => `docs/build/${page}.md`);
   const text = ["README.md", ...pages].map((page) => readFileSync(inRepository(page), "utf8")).join("");
   for (const { 1: code = "", index } of text.matchAll(/^```ts\n(import .*?)^```/gms)) {
     writeFileSync(join(project, `tests/modules/example-${index}.ts`), code);

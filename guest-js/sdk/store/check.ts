@@ -1,6 +1,7 @@
 // Decodes all stored data before a deployment (docs/internals/module-abi.md, "Check of the data").
 
 import { Refusal, refusalOf } from "../errors.ts";
+import { isLibraryKey } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES } from "./budget.ts";
@@ -28,7 +29,7 @@ export function checkData(start: Bytes, isPrepared: boolean): Bytes {
     const owner = name === key ? undefined : owners.get(name);
     next = after(key);
     budget.spend(value.length);
-    if (!owner) unknown.add(name.slice(0, NAME_BYTES_MAX));
+    if (!owner && !isLibraryKey(key)) unknown.add(name.slice(0, NAME_BYTES_MAX));
     // The preparation replaces the entries of an index that do not fit.
     if (!owner || (!isPrepared && name !== owner.name)) continue;
     const refusal = refusalOf(() => owner.checkEntry(key, value));

@@ -2,6 +2,7 @@
 
 import type { Context, ReadContext } from "../context.ts";
 import { Refusal } from "../errors.ts";
+import { owns, partitioning, relyOnPlace } from "../place.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { BAD } from "../types/mismatch.ts";
 import { integer } from "../types/numbers.ts";
@@ -10,7 +11,10 @@ import { prefixOf, type Values, valuesOf } from "./collection.ts";
 import { Item } from "./item.ts";
 import { put } from "./store.ts";
 
-/** The numbers 1, 2, 3 and so on. The numbers of an operation that fails are used again. */
+/**
+ * The numbers 1, 2, 3 and so on. The numbers of an operation that fails are used again. A partition skips those that,
+ * as keys, belong to other partitions.
+ */
 export class Sequence<N extends number | bigint> {
   readonly type: KeyType<N>;
   private readonly item: Item<N>;
@@ -30,10 +34,14 @@ export class Sequence<N extends number | bigint> {
 
   next(_cx: Context): N {
     let next = this.values.load(this.key) ?? this.zero;
-    next++;
-    const json = host.toJsonAs(this.type.shape, next, "");
-    if (json === undefined)
-      throw new Refusal(Refusal.SEQUENCE_EXHAUSTED, "every number of the sequence was given");
+    const place = partitioning.isUsed ? relyOnPlace() : undefined;
+    let json: Bytes | undefined;
+    do {
+      next++;
+      json = host.toJsonAs(this.type.shape, next, "");
+      if (json === undefined)
+        throw new Refusal(Refusal.SEQUENCE_EXHAUSTED, "every number of the sequence was given");
+    } while (place && !owns(place, `${next}`));
     put(this.key, json);
     return next;
   }

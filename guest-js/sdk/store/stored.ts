@@ -12,7 +12,7 @@ import { keyFields, storedType } from "./stored-type.ts";
 /** The types of a collection, an index, or a kind of timers. */
 export interface Stored {
   name: string;
-  kind: "map" | "set" | "item" | "sequence" | "jobs" | "index" | "timers";
+  kind: "map" | "set" | "item" | "sequence" | "jobs" | "outbox" | "index" | "timers";
   /** The bytes between the name and the key of a row, if the collection also has other entries. */
   rows?: number[];
   key: KeyType<unknown>;

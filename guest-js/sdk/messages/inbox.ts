@@ -1,0 +1,166 @@
+// The receiver's side: takes each message once, and keeps a refusal until its sender has seen it.
+
+import { type Context, type Ignored, synchronous } from "../context.ts";
+import { NamedRefusal, type Refusal, refusalOf } from "../errors.ts";
+import type { Args, Received } from "../functions.ts";
+import {
+  checkOwned,
+  checkPlace,
+  isName,
+  type KeyField,
+  keyField,
+  type Place,
+  placeText,
+  placeType,
+  relyOnPlace,
+  storedPlace,
+} from "../place.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { valuesOf } from "../store/collection.ts";
+import { atomically, put } from "../store/store.ts";
+import { BAD, reason } from "../types/mismatch.ts";
+import { kebabCase, object } from "../types/object.ts";
+import { t } from "../types/t.ts";
+import { type AnyType, type Infer, Type } from "../types/type.ts";
+import {
+  advanced,
+  allRecords,
+  checkPeer,
+  type Peer,
+  Position,
+  peer,
+  Receipt,
+  recordKey,
+  returned,
+  START,
+  shortened,
+  TEXT_BYTES_MAX,
+  takenAfter,
+} from "./records.ts";
+
+const INBOX = "quorate.inbox";
+/** With so many refusals, a receipt still fits into a value and into a command. */
+const REFUSALS_MAX = 100;
+const receipts = valuesOf("quorate", Receipt);
+
+export interface MessageDefinition<A extends Args> {
+  /** A comment for the schema. */
+  description?: string;
+  /** The services that may send the message. `self` is the module's own. */
+  from: readonly string[];
+  /** The fields of the message, or its type. */
+  args: A;
+  /** The field that selects the partition, as in the sender's outbox. */
+  key?: string;
+  /** The name for senders. By default, `payOut` is `pay-out`. */
+  name?: string;
+  /** A refusal undoes the changes, and goes back to the sender. Any other exception stops the pair. */
+  handler: (cx: Context, message: Received<A>, from: Peer) => Ignored;
+}
+
+/** A result of `message`. */
+export interface MessageHandler {
+  readonly type: AnyType;
+  readonly key: KeyField | undefined;
+  readonly definition: Omit<MessageDefinition<never>, "args">;
+}
+
+/** Declares a message that the module accepts. It takes effect exactly once. */
+export function message<A extends Args>(definition: MessageDefinition<A>): MessageHandler {
+  const { args, from } = definition;
+  if (!Array.isArray(from) || from.length === 0 || !from.every(isName)) {
+    throw new TypeError('`from` lists the services that may send a message, such as ["orders"] or ["self"]');
+  }
+  const type = args instanceof Type ? args : object(args);
+  return { type, key: keyField(type, definition.key), definition };
+}
+
+export type Handlers = ReadonlyMap<string, MessageHandler>;
+
+export function handlersByName(messages: Record<string, MessageHandler> = {}): Handlers {
+  const handlers = new Map<string, MessageHandler>();
+  for (const [key, handler] of Object.entries(messages)) {
+    if (!handler?.type) throw new TypeError(`${key} must be the result of message({ ... })`);
+    const { name = kebabCase(key) } = handler.definition;
+    if (!isName(name)) throw new TypeError(`name the message "${name}" like "pay-out"`);
+    if (handlers.has(name)) throw new TypeError(`more than one message has the name ${name}`);
+    handlers.set(name, handler);
+  }
+  return handlers;
+}
+
+const Message = t.object({ name: t.string(), mark: t.string(), time: t.uint(), body: t.json() });
+
+export const Delivery = t.object({
+  from: t.object(peer),
+  to: placeType,
+  after: Position,
+  skip: t.uint(),
+  return: t.uint(),
+  messages: t.array(Message),
+});
+
+export function allReceipts(): Receipt[] {
+  return allRecords(INBOX).map((json) => ({ ...receipts.decode(json), refusals: [] }));
+}
+
+export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof Delivery>) {
+  const { to, after, messages } = delivery;
+  const from = Object.freeze(delivery.from);
+  checkPeer(from);
+  const place = storedPlace();
+  checkPlace(to, place);
+  const key = recordKey(INBOX, from);
+  const before: Receipt = receipts.load(key) ?? { ...from, last: START, settled: 0, refusals: [] };
+  const taken = takenAfter(before, after, (at) => messages[at]?.mark);
+  // The batch is late, or one side was restored. Only the sender can tell which.
+  if (taken === undefined) return { receipt: before, stopped: null };
+  const refusals = before.refusals.filter(({ number }) => number > after.number);
+  const receipt = { ...before, settled: after.number, refusals };
+  let stopped: string | null = null;
+  for (let at = taken; at < messages.length && refusals.length < REFUSALS_MAX; at++) {
+    const next = messages[at] as Infer<typeof Message>;
+    const number = receipt.last.number + 1;
+    let refusal: Refusal | undefined;
+    if (at >= Math.max(delivery.skip, delivery.return)) {
+      const run = admit(cx, handlers, place, from, next);
+      if (typeof run === "string") {
+        stopped = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${run}`);
+        break;
+      }
+      refusal = refusalOf(() => atomically(run));
+    } else if (at >= delivery.skip) refusal = returned();
+    receipt.last = advanced(receipt.last, next.mark, refusal !== undefined);
+    if (refusal) refusals.push({ number, code: refusal.code, error: errorText(refusal) });
+  }
+  if (receipt.last !== before.last || receipt.settled !== before.settled) {
+    relyOnPlace();
+    put(key, receipts.encode(receipt));
+  }
+  return { receipt, stopped };
+}
+
+/** Returns a function that runs the handler of a message, or the reason why the pair must stop. */
+function admit(
+  cx: Context,
+  handlers: Handlers,
+  place: Place | undefined,
+  from: Peer,
+  { name, body }: Infer<typeof Message>,
+): string | (() => void) {
+  const handler = handlers.get(name);
+  if (!handler) return "the module has no handler for it";
+  const { type, key, definition } = handler;
+  if (!definition.from.includes(from.service))
+    return `its handler does not accept the sender ${from.service}`;
+  const value = type.read(body);
+  if (value === BAD) return `it is unreadable: ${reason()}`;
+  const misplaced = key && refusalOf(() => checkOwned(place, key.of(value)));
+  return misplaced ? misplaced.message : () => synchronous(definition.handler(cx, value as never, from));
+}
+
+function errorText(refusal: Refusal): string {
+  const json: Bytes | undefined =
+    refusal instanceof NamedRefusal ? host.toJson(refusal.payload()) : undefined;
+  return json && json.length <= TEXT_BYTES_MAX ? host.fromUtf8(json) : shortened(refusal.message);
+}

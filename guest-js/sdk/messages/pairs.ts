@@ -1,0 +1,264 @@
+// The sender's side: a queue for each receiving partition. The bodies are in the collections of their outboxes, so
+// that a deployment checks their types. The queue has the order of all outboxes of one service.
+
+import { toHex } from "../bytes.ts";
+import type { Context } from "../context.ts";
+import { Refusal, refusalOf } from "../errors.ts";
+import { PARTITIONS_MAX, relyOnPlace, storedPlace } from "../place.ts";
+import { registry } from "../registry.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { valuesOf } from "../store/collection.ts";
+import { atomically, put, remove } from "../store/store.ts";
+import { BAD } from "../types/mismatch.ts";
+import { isObject } from "../types/object.ts";
+import { t } from "../types/t.ts";
+import type { Infer } from "../types/type.ts";
+import {
+  advanced,
+  allRecords,
+  checkPeer,
+  isSame,
+  Pair,
+  type Peer,
+  Position,
+  peer,
+  Receipt,
+  recordKey,
+  returned,
+  START,
+  shortened,
+  takenAfter,
+} from "./records.ts";
+
+const PAIRS = "quorate.pairs";
+/** The partition in which messages wait until the sender knows the count of their receiver. */
+const UNROUTED = 0;
+const BATCH_MESSAGES_MAX = 1000;
+/** A batch ends once its bodies have so many bytes. */
+const BATCH_BYTES = 256 << 10;
+
+/** A waiting message, without its body. */
+const Queued = t.object({ name: t.string(), mark: t.string(), time: t.uint(), hash: t.u32() });
+type Queued = Infer<typeof Queued>;
+const pairs = valuesOf("quorate", Pair);
+const queue = valuesOf("quorate", Queued);
+
+export const Acknowledgement = t.object({
+  ...peer,
+  after: Position,
+  limit: t.u32(),
+  receipt: Receipt.nullable(),
+  stopped: t.string().nullable(),
+});
+
+function load({ service, partition }: Peer): Pair {
+  const to = { service, partition };
+  const empty = { count: 0, first: 0, waiting: 0, since: 0, done: START, skip: 0, return: 0 };
+  checkPeer(to);
+  return pairs.load(recordKey(PAIRS, to)) ?? { ...to, ...empty, stopped: null, found: null };
+}
+
+function save(pair: Pair): void {
+  put(recordKey(PAIRS, pair), pairs.encode(pair));
+}
+
+/** Saves a pair after messages may have left it. */
+function finish(pair: Pair): Pair {
+  pair.since = pair.waiting === 0 ? 0 : queued(pair, 0).time;
+  save(pair);
+  return pair;
+}
+
+// `at` counts the waiting messages of a pair from 0.
+const slot = (pair: Pair, at: number) => host.toIntegerKey(pair.first + at, 8, false);
+const queueKey = (pair: Pair, at: number) => recordKey("quorate.queue", pair) + slot(pair, at);
+const bodyKey = (pair: Pair, name: string, at: number) =>
+  `${pair.service}/${name}\0${String.fromCharCode(pair.partition)}${slot(pair, at)}`;
+const missing = (pair: Pair, at: number) =>
+  new Refusal(Refusal.MALFORMED_STATE, `message ${pair.done.number + at + 1} is no longer stored`);
+const wrongState = (text: string) => new Refusal(Refusal.WRONG_PAIR_STATE, text);
+
+function queued(pair: Pair, at: number): Queued {
+  const message = queue.load(queueKey(pair, at));
+  if (message === undefined) throw missing(pair, at);
+  return message;
+}
+
+function push(pair: Pair, message: Queued, body: Bytes): void {
+  put(bodyKey(pair, message.name, pair.waiting), body);
+  put(queueKey(pair, pair.waiting), queue.encode(message));
+  if (pair.waiting++ === 0) pair.since = message.time;
+  save(pair);
+}
+
+/** Removes the first message. */
+function pop(pair: Pair, message: Queued, isRefused: boolean): void {
+  remove(bodyKey(pair, message.name, 0));
+  remove(queueKey(pair, 0));
+  pair.done = advanced(pair.done, message.mark, isRefused);
+  pair.first++;
+  pair.waiting--;
+  pair.skip = Math.max(pair.skip - 1, 0);
+  pair.return = Math.max(pair.return - 1, 0);
+  pair.stopped = null;
+}
+
+/** Removes the first message, after the handler has got its refusal. Returns false if that stops the pair. */
+function settle(cx: Context, pair: Pair, refusal: Refusal | undefined): boolean {
+  const message = queued(pair, 0);
+  if (refusal && pair.skip === 0) {
+    // The handler may send to this pair.
+    save(pair);
+    const why = handBack(cx, pair, message.name, refusal);
+    if (why !== undefined) {
+      const which = `message ${pair.done.number + 1} (${message.name})`;
+      pair.stopped = shortened(`cannot handle the refusal of ${which}: ${why}`);
+      return false;
+    }
+    Object.assign(pair, load(pair));
+  }
+  pop(pair, message, refusal !== undefined);
+  return true;
+}
+
+/** Returns the reason of a failure. */
+function handBack(cx: Context, pair: Pair, name: string, refusal: Refusal): string | undefined {
+  const outbox = registry.outboxes.find((it) => it.service === pair.service && it.message === name);
+  if (!outbox) return `the module has no outbox ${pair.service}/${name}`;
+  const body = host.get(bodyKey(pair, name, 0));
+  if (body === undefined) return "it is no longer stored";
+  return refusalOf(() => atomically(() => outbox.takeBack(cx, body, refusal)))?.message;
+}
+
+/** Reads the error of a receiver. It has the class of `defineError` if this module declares the same error. */
+function refusalFrom({ code, error }: Receipt["refusals"][number]): Refusal {
+  let json: unknown;
+  try {
+    json = error.startsWith("{") && host.fromJson(host.toUtf8(error));
+  } catch (thrown) {
+    // The message of an error without a name may begin with a brace too.
+    if (!(thrown instanceof SyntaxError)) throw thrown;
+  }
+  if (!isObject(json) || typeof json.error !== "string" || typeof json.message !== "string") {
+    return new Refusal(code, error);
+  }
+  const { error: name, message } = json;
+  const Defined = registry.errors.find(
+    ({ definition }) => definition.code === code && definition.name === name,
+  );
+  const fields = Defined ? Defined.definition.fields.read(json.fields) : BAD;
+  const refusal = Defined && fields !== BAD ? new Defined(fields as never) : new Refusal(code, message);
+  return Object.assign(refusal, { name, message });
+}
+
+function disagreement({ done: { number: done }, waiting }: Pair, receipt: Receipt): string {
+  const last = receipt.last.number;
+  let cause = "the two sides know different messages, so one was restored from an older backup";
+  if (last < done) cause = "the receiver was restored from an older backup";
+  else if (last > done + waiting || receipt.settled > done)
+    cause = "the sender was restored from an older backup";
+  return `${cause}: the receiver has taken ${last} messages, and the sender has ${done} confirmed and ${waiting} waiting`;
+}
+
+/** Adds a message to the pair of its key. An error leaves the data as it was. */
+export function enqueue(service: string, name: string, hash: number, body: Bytes, capacity: number): void {
+  let pair = load({ service, partition: UNROUTED });
+  // A message must not overtake those that are not routed yet.
+  if (pair.count > 0 && pair.waiting === 0) pair = load({ service, partition: (hash % pair.count) + 1 });
+  if (pair.waiting >= capacity) {
+    throw new Refusal(
+      Refusal.OUTBOX_FULL,
+      `the outbox is full: ${pair.waiting} messages wait for ${service}`,
+    );
+  }
+  // The library for Rust reads these bytes as a little-endian number.
+  const mark = toHex([...host.randomBytes(8)].reverse().join(""));
+  push(pair, { name, mark, time: host.time(), hash }, body);
+}
+
+export function allPairs(): Pair[] {
+  return allRecords(PAIRS).map(pairs.decode);
+}
+
+/** Returns JSON, which has the bodies exactly as they are stored. */
+export function batch(to: Peer, limit: number): Bytes {
+  const pair = load(to);
+  const messages: Bytes[] = [];
+  const length = Math.min(pair.waiting, limit, BATCH_MESSAGES_MAX);
+  for (let at = 0, bytes = 0; at < length && bytes < BATCH_BYTES; at++) {
+    const { name, mark, time } = queued(pair, at);
+    // A migration may have deleted the body.
+    const isGivenUp = at < Math.max(pair.skip, pair.return);
+    const body = host.get(bodyKey(pair, name, at)) ?? (isGivenUp ? "null" : undefined);
+    if (body === undefined && at === 0) throw missing(pair, at);
+    if (body === undefined) break;
+    bytes += body.length;
+    messages.push(`{"name":"${name}","mark":"${mark}","time":${time},"body":${body}}`);
+  }
+  return `{"place":${host.toJson(storedPlace() ?? null)},"pair":${pairs.encode(pair)},"messages":[${messages}]}`;
+}
+
+export function route(service: string, count: number, limit: number): Pair {
+  const unrouted = load({ service, partition: UNROUTED });
+  if (count < 1 || count > PARTITIONS_MAX)
+    throw wrongState(`a service has 1 to ${PARTITIONS_MAX} partitions`);
+  const waits = (it: Pair) => it.service === service && it.partition !== UNROUTED && it.waiting > 0;
+  if (unrouted.count !== count && allPairs().some(waits)) {
+    throw wrongState(`messages still wait for ${unrouted.count} partitions of ${service}`);
+  }
+  relyOnPlace();
+  unrouted.count = count;
+  const length = Math.min(unrouted.waiting, limit, BATCH_MESSAGES_MAX);
+  for (let moved = 0, bytes = 0; moved < length && bytes < BATCH_BYTES; moved++) {
+    const message = queued(unrouted, 0);
+    const body = host.get(bodyKey(unrouted, message.name, 0));
+    if (body === undefined && moved === 0) throw missing(unrouted, 0);
+    if (body === undefined) break;
+    bytes += body.length;
+    push(load({ service, partition: (message.hash % count) + 1 }), message, body);
+    pop(unrouted, message, false);
+  }
+  return finish(unrouted);
+}
+
+export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>): Pair {
+  const pair = load(report);
+  const { receipt } = report;
+  const stopped = report.stopped === null ? null : shortened(report.stopped);
+  // The relay has read `after` before it asked the receiver. So if the sender is still there, a receipt that
+  // disagrees is not just late.
+  if (!isSame(report.after, pair.done)) return pair;
+  if (receipt === null) return finish({ ...pair, stopped });
+  const taken = takenAfter(receipt, pair.done, (at) => queue.load(queueKey(pair, at))?.mark);
+  if (taken === undefined)
+    return finish({ ...pair, stopped: disagreement(pair, receipt), found: receipt.last });
+  if (pair.found !== null || pair.waiting === 0) pair.stopped = null;
+  pair.found = null;
+  const refusals = new Map(receipt.refusals.map((it) => [it.number, it]));
+  for (let left = Math.min(taken, report.limit); left > 0; left--) {
+    const refusal = refusals.get(pair.done.number + 1);
+    if (!settle(cx, pair, refusal && refusalFrom(refusal))) break;
+  }
+  if (isSame(pair.done, receipt.last) && stopped !== null) pair.stopped = stopped;
+  return finish(pair);
+}
+
+export function giveUp(cx: Context, to: Peer, upTo: number, verdict: "skip" | "return"): Pair {
+  const pair = load(to);
+  const count = upTo - pair.done.number;
+  if (count <= 0) return pair;
+  if (count > pair.waiting) throw wrongState(`this pair has no message ${upTo}`);
+  if (pair.stopped === null) throw wrongState("this pair is not stopped");
+  // A late batch may still arrive, so only the receiver can decide that a message has no effect.
+  if (pair.partition !== UNROUTED) return finish({ ...pair, [verdict]: Math.max(pair[verdict], count) });
+  for (let left = Math.min(count, BATCH_MESSAGES_MAX); left > 0; left--) {
+    if (!settle(cx, pair, verdict === "return" ? returned() : undefined)) break;
+  }
+  return finish(pair);
+}
+
+export function resume(to: Peer): Pair {
+  const pair = load(to);
+  if (pair.found === null) throw wrongState("this pair was not stopped by a restore");
+  return finish({ ...pair, done: pair.found, found: null, stopped: null });
+}

@@ -1,0 +1,111 @@
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+import { command, Refusal, t } from "quorate";
+import { partitionOf, Services, simulate } from "quorate/test";
+import { inRepository } from "./cli.ts";
+import orders from "./modules/orders.ts";
+import bank from "./modules/partitioned.ts";
+
+const LARGE = 2n ** 64n - 1n;
+
+async function start(sender = "orders") {
+  const services = new Services();
+  const shop = await services.add(sender, orders, { module: "orders", partitions: 2 });
+  const billing = await services.add("billing", orders, { module: "orders", partitions: 3 });
+  return { services, shop, billing };
+}
+
+// sim/tests/sim/partitions.rs runs the same steps with the template in Rust.
+test("calls give the same answers and stored bytes as in Rust", async () => {
+  const sims = [
+    await simulate(bank, { module: "partitioned" }),
+    await simulate(bank, { module: "partitioned" }),
+  ];
+  const steps = JSON.parse(readFileSync("tests/messages.json", "utf8"));
+  for (const { partition, call, query, data, ok, code, error } of steps) {
+    const sim = sims[partition - 1] as (typeof sims)[0];
+    if (data) {
+      const text = (bytes: string) => Buffer.from(bytes, "latin1").toString();
+      assert.deepEqual(
+        (await sim.data()).map((entry) => entry.map(text)),
+        data,
+      );
+      continue;
+    }
+    const result = sim.send(call ? "call" : "query", JSON.stringify(call ?? query));
+    if (code === undefined) assert.equal(await result, JSON.stringify(ok));
+    else await assert.rejects(result, { code, message: error });
+  }
+});
+
+test("keys have the partitions of the golden cases", () => {
+  const golden = JSON.parse(readFileSync(inRepository("guest-sdk/tests/golden/partitions.json"), "utf8"));
+  for (const { key, partitions } of golden) {
+    for (const [count, partition] of Object.entries(partitions))
+      assert.equal(partitionOf(key, Number(count)), partition);
+  }
+});
+
+test("a refusal undoes the handler, and comes back to the sender", async () => {
+  const { services, shop, billing } = await start();
+  await shop.call.buy({ order: LARGE, cents: 10 });
+  await shop.call.buy({ order: 7n, cents: 9000 });
+  assert.equal(await services.waiting(), 2);
+  await services.deliver();
+  assert.equal(await billing.query.state(LARGE), "paid for orders");
+  assert.equal(await billing.query.state(7n), undefined);
+  assert.equal(await shop.query.state(7n), "1: above the limit");
+});
+
+test("a trap stops the pair after the messages before it, and a full outbox refuses", async () => {
+  const { services, shop, billing } = await start();
+  for (const cents of [1, 0, 1]) await shop.call.buy({ order: 7n, cents });
+  await assert.rejects(shop.call.buy({ order: 7n, cents: 1 }), { code: Refusal.OUTBOX_FULL });
+  await assert.rejects(services.deliver(), /have stopped: panicked/);
+  assert.equal(await billing.query.state(7n), "paid for orders");
+  assert.equal(await services.waiting(), 2);
+});
+
+test("a sender that the handler does not name stops the pair", async () => {
+  const { services, shop } = await start("stranger");
+  await shop.call.buy({ order: 7n, cents: 1 });
+  await assert.rejects(services.deliver(), /does not accept the sender stranger/);
+});
+
+test("only the relay carries messages, and users reach no reserved call", async () => {
+  const sim = await simulate(orders, { module: "orders" });
+  const route = '{"quorate.route":{"service":"billing","count":1,"limit":1}}';
+  const [relay, other] = [
+    await sim.session({ "quorate.client": "relay" }),
+    await sim.session({ "quorate.client": "a" }),
+  ];
+  await assert.rejects(other.send("call", route), { code: Refusal.FORBIDDEN });
+  await assert.rejects(sim.asUser("ann").send("query", '{"quorate.place":null}'), {
+    code: Refusal.FORBIDDEN,
+  });
+  assert.match(await relay.send("call", route), /"count":1/);
+});
+
+test("a sequence gives only the numbers of its partition", async () => {
+  const { billing } = await start();
+  for (const [at, partition] of billing.partitions.entries()) {
+    for (let left = 5; left > 0; left--) assert.equal(partitionOf(await partition.call.nextId(), 3), at + 1);
+  }
+});
+
+test("used data cannot become a partition, and a deployment does not lose waiting messages", async () => {
+  const sim = await simulate(orders, { module: "orders" });
+  await sim.call.buy({ order: 7n, cents: 1 });
+  const place = '{"quorate.place":{"service":"orders","partition":1,"count":2}}';
+  await assert.rejects(sim.send("call", place), { code: Refusal.WRONG_PLACE });
+  await assert.rejects(sim.upgrade(bank, { module: "partitioned" }), /billing\/charge/);
+});
+
+test("a key is a string or an integer that is always there", () => {
+  const args = { maybe: t.string().optional(), price: t.number(), order: t.object({ id: t.u64() }) };
+  for (const key of ["maybe", "price", "order", "other", ""]) {
+    assert.throws(() => command({ args, key, handler() {} }), /must name a string or an integer/);
+  }
+  assert.deepEqual(command({ args, key: "order.id", handler() {} }).key?.path, ["order", "id"]);
+});

@@ -1,0 +1,34 @@
+// Sends charges to the service `billing`, which runs this module too.
+
+import { command, defineModule, map, message, outbox, query, Refusal, sequence, t } from "quorate";
+
+const Charge = t.object({ order: t.u64(), cents: t.uint() });
+const states = map("states", t.u64(), t.string());
+const ids = sequence("ids");
+const charges = outbox("billing/charge", Charge, {
+  key: "order",
+  capacity: 3,
+  onRefused: (cx, { order }, refusal) => states.set(cx, order, `${refusal.code}: ${refusal.message}`),
+});
+
+export default defineModule({
+  commands: {
+    buy: command({ args: Charge, key: "order", handler: (cx, charge) => charges.send(cx, charge) }),
+    nextId: command({ returns: t.uint(), handler: (cx) => ids.next(cx) }),
+  },
+  queries: {
+    state: query({ args: t.u64(), key: "", returns: t.string().optional(), handler: states.get }),
+  },
+  messages: {
+    charge: message({
+      from: ["orders"],
+      args: Charge,
+      key: "order",
+      handler(cx, { order, cents }, from) {
+        states.set(cx, order, `paid for ${from.service}`);
+        if (cents === 0) throw new TypeError("a bug");
+        if (cents > 5000) throw new Refusal(1, "above the limit");
+      },
+    }),
+  },
+});

@@ -1,0 +1,1 @@
+export { default } from "../../templates/partitioned/src/module.ts";
