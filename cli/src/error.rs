@@ -167,7 +167,9 @@ fn slug_of(error: &ErrorBody) -> Slug {
     use ErrorCode::*;
     Slug::of(&error.code).unwrap_or_else(|| match error.known_code() {
         Some(LimitInvalid | LimitUnknown) => Slug::LimitsRefused,
-        Some(CannotLead | MajorityLost | NodeUnknown | TooManyNodes) => Slug::MembersRefused,
+        Some(CannotLead | MajorityLost | NodeUnknown | NotFormed | SeatTaken | TooManyNodes) => {
+            Slug::MembersRefused
+        }
         Some(code) if code.is_refusal() => Slug::NotApplied,
         // An activation fails with the name of the admission rule that the module breaks.
         None if page_of_rule(&error.code).is_some() => Slug::ModuleRejected,

@@ -75,15 +75,6 @@ async fn second_cluster_stops_for_good_when_the_first_one_returns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn node_that_may_not_form_a_cluster_needs_its_data() {
-    let may_not_form = |setup: &mut NodeSetup| setup.settings.may_form = false;
-    let error = Host::start_with(MemoryDisk::new(), may_not_form).await.err().unwrap();
-    assert!(matches!(error, StartError::NoData), "{error}");
-    let disk = Host::start(MemoryDisk::new()).await.stop().await;
-    Host::start_with(disk, may_not_form).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
 async fn interrupted_restore_is_refused_until_it_is_repeated() {
     let old = Host::start(MemoryDisk::new()).await;
     let mut client = old.connect().await;

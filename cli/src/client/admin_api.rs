@@ -8,9 +8,9 @@ use quorate_admin_api::compat::VIEW_PATH;
 use quorate_admin_api::{
     AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, DataAt, Done,
-    Drain, DryRunReport, Entries, EntrySelection, HashAt, Invitation, LimitChanges, LimitsInfo,
-    MemberStatus, Mode, ModuleLines, ModuleOverview, NewMember, SessionInfo, SessionPage,
-    SnapshotInfo, Status, UploadedModuleInfo,
+    Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt, Invitation, LimitChanges,
+    LimitsInfo, MemberStatus, Mode, ModuleLines, ModuleOverview, NewMember, OpenSeat, SessionInfo,
+    SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
 };
 use quorate_backup::ClusterId;
 use quorate_protocol::SessionId;
@@ -115,6 +115,14 @@ impl AdminClient {
 
     pub(crate) async fn invite_member(&self, member: &NewMember) -> Result<Invitation> {
         self.post("/v1/members", member).await
+    }
+
+    pub(crate) async fn open_seat(&self, seat: u64) -> Result<OpenSeat> {
+        self.post(&format!("/v1/seats/{seat}/open"), &()).await
+    }
+
+    pub(crate) async fn form(&self) -> Result<Formed> {
+        self.post("/v1/form", &()).await
     }
 
     pub(crate) async fn remove_member(&self, node: u64) -> Result<Done> {

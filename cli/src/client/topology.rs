@@ -120,7 +120,8 @@ async fn discover_until(
     if topology.members.is_empty() {
         let text = "no node knows a member, so the cluster is not formed yet";
         return Err(CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text)
-            .hint("a new cluster forms when all configured nodes have started"));
+            .hint("a new cluster forms when all configured nodes have started. With cluster.form = false,\n\
+                   it also needs `quorate cluster form`"));
     }
     Ok(DiscoveredTopology { topology, answers, results })
 }

@@ -1,17 +1,21 @@
 //! `quorate cluster` and its subcommands.
 
 mod drain;
+mod form;
 pub(crate) mod hash;
 mod lead;
 mod remove;
+mod seat;
 pub(crate) mod status;
 mod token;
 
 use clap::Subcommand;
 
 use self::drain::DrainArgs;
+use self::form::FormArgs;
 use self::lead::LeadArgs;
 use self::remove::RemoveArgs;
+use self::seat::SeatCommand;
 use self::token::TokenArgs;
 use crate::client::identity::check_operator;
 use crate::client::online;
@@ -23,6 +27,12 @@ pub(crate) enum ClusterCommand {
     /// Show the role, indexes and module of every node
     #[command(after_help = status::HELP)]
     Status,
+    /// Form a new cluster from nodes that wait for this command
+    #[command(after_help = form::HELP)]
+    Form(FormArgs),
+    /// Admit a node to a seat
+    #[command(subcommand)]
+    Seat(SeatCommand),
     /// Print the command with which a new host joins the cluster
     #[command(after_help = token::HELP)]
     Token(TokenArgs),
@@ -43,6 +53,8 @@ pub(crate) enum ClusterCommand {
 pub(crate) fn run(command: &ClusterCommand, options: &GlobalArgs) -> Result {
     match command {
         ClusterCommand::Status => online(as_operator(status::run(options)), options),
+        ClusterCommand::Form(args) => online(form::run(args, options), options),
+        ClusterCommand::Seat(command) => online(seat::run(command, options), options),
         ClusterCommand::Token(args) => online(token::run(args, options), options),
         ClusterCommand::Remove(args) => online(remove::run(args, options), options),
         ClusterCommand::Lead(args) => online(lead::run(args, options), options),

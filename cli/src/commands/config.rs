@@ -84,7 +84,11 @@ fn check(config: &Config, options: &GlobalArgs) -> Result<()> {
         // The result is still useful without the warning.
         let _ = writeln!(io::stderr(), "warning: {warning}");
     }
-    print(&config.node_id().map_or_else(|| "ok".to_owned(), |node| format!("ok: node {node}")))
+    print(&match (config.node_id(), config.node.seat) {
+        (Some(node), _) => format!("ok: node {node}"),
+        (None, Some(seat)) => format!("ok: seat {seat}"),
+        (None, None) => "ok".to_owned(),
+    })
 }
 
 fn show(loaded: &Loaded, with_origin: bool, options: &GlobalArgs) -> Result<()> {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use quorate_node::identity::{CLIENTS, is_name};
+use quorate_raft::seat::SEAT_MAX;
 use serde_json::json;
 
 use crate::error::{CliError, Result};
@@ -21,8 +22,16 @@ The name of the directory becomes the name of the cluster. Each node and the ope
 directory in it. Whoever has the file ca.key can control the cluster.
 
 Examples:
-  quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3")]
+  quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3
+  quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3 --seats 3")]
     New(NewIdentityArgs),
+    /// Generate the identity of a further seat
+    #[command(after_help = "\
+Writes no configuration. Copy that of another seat, and change node.seat and the advertised addresses.
+
+Examples:
+  quorate identity seat prod 4 --host 10.0.0.4")]
+    Seat(SeatIdentityArgs),
     /// Generate the identity of a client, and print the keys that a ZeroMQ socket needs
     #[command(after_help = "\
 Also writes the client into the file `clients` of each node. Copy this file to the hosts.
@@ -70,8 +79,28 @@ pub(crate) struct NewIdentityArgs {
     #[arg(value_name = "DIR")]
     folder: PathBuf,
     /// Address of a host, without a port; can be repeated. The ids count from 1, or from ID
-    #[arg(long = "node", value_name = "[ID=]HOST", required = true, value_parser = parse_node)]
+    #[arg(long = "node", value_name = "[ID=]HOST", value_parser = parse_node)]
+    #[arg(required_unless_present = "seats")]
     nodes: Vec<(Option<u64>, Host)>,
+    /// Generate this many seats, whose nodes replace themselves if they lose their data. Implies --no-auto-form
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=SEAT_MAX))]
+    seats: Option<u64>,
+    /// The nodes form a cluster only by `quorate cluster form`
+    #[arg(long)]
+    no_auto_form: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SeatIdentityArgs {
+    /// Directory from `quorate identity new`
+    #[arg(value_name = "DIR")]
+    folder: PathBuf,
+    /// Number of the seat
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=SEAT_MAX))]
+    seat: u64,
+    /// Name or address under which clients of the HTTP API reach the seat; can be repeated
+    #[arg(long = "host", value_name = "HOST", value_parser = parse_host)]
+    hosts: Vec<Host>,
 }
 
 #[derive(Debug, Args)]
@@ -124,6 +153,7 @@ pub(crate) fn parse_name(text: &str) -> Result<String, String> {
 pub(crate) fn run(command: &IdentityCommand, options: &GlobalArgs) -> Result {
     match command {
         IdentityCommand::New(args) => new(args, options),
+        IdentityCommand::Seat(args) => seat(args, options),
         IdentityCommand::Client(args) => client(args, options),
         IdentityCommand::Operator(args) => operator(args, options),
         IdentityCommand::Remove(args) => remove(args, options),
@@ -149,6 +179,10 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
         if nodes.iter().any(|(other, _)| *other == id) {
             return Err(CliError::input(format!("two nodes have the id {id}")));
         }
+        if let Some(seats) = args.seats.filter(|seats| id > *seats) {
+            let text = format!("--node {host} would have seat {id}, but --seats is {seats}");
+            return Err(CliError::input(text));
+        }
         nodes.push((id, host));
     }
     let cluster = ClusterFolder::create(&path)?;
@@ -157,14 +191,26 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     let peers: String = nodes()
         .map(|(id, host)| format!("{id} = \"tcp://{}\"\n", host.with_port(RAFT_PORT)))
         .collect();
+    let waits = args.no_auto_form || args.seats.is_some();
+    let form = if waits {
+        "# Without data, the node waits for `quorate cluster form`.\nform = false\n"
+    } else {
+        ""
+    };
     let members = format!(
-        "\n[cluster.peers]\n{peers}\n\
+        "{form}\n[cluster.peers]\n{peers}\n\
          # Of a new cluster only: the first module, \"kv\", \"counter\", \"work-queue\" or a file.\n\
          [genesis]\nmodule = \"kv\"\n"
     );
     cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
-    for (id, host) in nodes() {
-        cluster.add_node(id, &host.to_string(), Some(&node_config(host, name, id, &members)))?;
+    for seat in 1..=args.seats.unwrap_or(0) {
+        let host = nodes().find(|(id, _)| *id == seat).map(|(_, host)| host);
+        let config = host.map(|host| node_config(host, name, ("seat", seat), &members));
+        cluster.add_seat(seat, host.map(Host::to_string).as_slice(), config.as_deref())?;
+    }
+    for (id, host) in nodes().filter(|_| args.seats.is_none()) {
+        let config = node_config(host, name, ("id", id), &members);
+        cluster.add_node(id, &host.to_string(), Some(&config))?;
     }
     let endpoints: Vec<String> =
         nodes().map(|(_, host)| format!("tcp://{}", host.with_port(CLIENT_PORT))).collect();
@@ -172,17 +218,28 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     let result = json!({ "identity": identity, "endpoints": endpoints });
     let text = |_: &_| {
         let folder = args.folder.display();
+        let place = if args.seats.is_some() { "seat" } else { "node" };
+        let config = if endpoints.is_empty() { "" } else { " and the configuration" };
+        let endpoints =
+            if endpoints.is_empty() { "tcp://HOST:7400".to_owned() } else { endpoints.join(",") };
+        let form = if waits { "\n  quorate cluster form" } else { "" };
         format!(
-            "{folder}/node-{first} has the identity and the configuration of node {first}, and so on. Copy each directory to\n\
+            "{folder}/{place}-{first} has the identity{config} of {place} {first}, and so on. Copy each directory to\n\
              its host. Keep {folder}/ca.key secret: whoever has it can control the cluster.\n\
              As soon as the nodes run, this machine can control them:\n  \
              export QUORATE_IDENTITY={}\n  \
-             export QUORATE_ENDPOINTS={}",
+             export QUORATE_ENDPOINTS={endpoints}{form}",
             identity.display(),
-            endpoints.join(","),
         )
     };
     print_result(&result, text, options)
+}
+
+fn seat(args: &SeatIdentityArgs, options: &GlobalArgs) -> Result {
+    let hosts: Vec<String> = args.hosts.iter().map(Host::to_string).collect();
+    let identity = ClusterFolder::open(&args.folder)?.add_seat(args.seat, &hosts, None)?;
+    let text = |_: &_| format!("{} has the identity of seat {}", identity.display(), args.seat);
+    print_result(&json!({ "identity": identity }), text, options)
 }
 
 fn client(args: &ClientIdentityArgs, options: &GlobalArgs) -> Result {

@@ -38,38 +38,54 @@ pub(crate) fn run(args: &ServeArgs, options: &GlobalArgs) -> Result {
     }
     run_nodes(async {
         let mut signals = Signals::new()?;
-        let data_dir = config.node.data_dir.clone();
-        let driver = driver()?;
-        notify(&[NotifyState::Status(
-            "opening the data, replaying the log or joining the cluster",
-        )]);
-        let started = tokio::select! {
-            started = Node::start(config, driver, Some(compiler())) => started,
-            // Replaying the log can take long. The next start replays the rest.
-            () = signals.next_stop() => {
-                tracing::info!("stopping before the node has started");
-                return Ok(Exit::OK);
-            }
-        };
-        let node = started.map_err(|error| {
-            let exit = error.needs_operator().then_some(Exit::NEEDS_OPERATOR);
-            let error = start_error(&error, Some(&data_dir));
-            match exit {
-                Some(exit) => error.with_exit(exit),
-                None => error,
-            }
-        })?;
-        // Not only when there is a leader: systemctl must return, so that the next node can be started.
-        notify(&[NotifyState::Ready, NotifyState::Status("started")]);
-        tokio::select! {
-            () = signals.next_stop() => tracing::info!("stopping"),
-            _ = node.failed() => {}
-        }
-        notify(&[NotifyState::Stopping]);
-        let stopped = node.shutdown().await;
-        stopped.map_err(|fault| node_error(&fault, Some(&data_dir)))?;
+        while serve(config.clone(), &mut signals).await? == End::Admitted {}
         Ok(Exit::OK)
     })
+}
+
+#[derive(PartialEq, Eq)]
+enum End {
+    Stopped,
+    /// The node has taken its seat, and must start again with its new id.
+    Admitted,
+}
+
+async fn serve(config: Config, signals: &mut Signals) -> Result<End> {
+    let data_dir = config.node.data_dir.clone();
+    let driver = driver()?;
+    notify(&[NotifyState::Status("opening the data, replaying the log or joining the cluster")]);
+    let started = tokio::select! {
+        started = Node::start(config, driver, Some(compiler())) => started,
+        // Replaying the log can take long. The next start replays the rest.
+        () = signals.next_stop() => {
+            tracing::info!("stopping before the node has started");
+            return Ok(End::Stopped);
+        }
+    };
+    let node = started.map_err(|error| {
+        let exit = error.needs_operator().then_some(Exit::NEEDS_OPERATOR);
+        let error = start_error(&error, Some(&data_dir));
+        match exit {
+            Some(exit) => error.with_exit(exit),
+            None => error,
+        }
+    })?;
+    // Not only when there is a leader: systemctl must return, so that the next node can be started.
+    notify(&[NotifyState::Ready, NotifyState::Status("started")]);
+    let end = tokio::select! {
+        () = signals.next_stop() => {
+            tracing::info!("stopping");
+            End::Stopped
+        }
+        _ = node.failed() => End::Stopped,
+        () = node.admitted() => End::Admitted,
+    };
+    if end == End::Stopped {
+        notify(&[NotifyState::Stopping]);
+    }
+    let stopped = node.shutdown().await;
+    stopped.map_err(|fault| node_error(&fault, Some(&data_dir)))?;
+    Ok(end)
 }
 
 /// Tells systemd the state of the node, if systemd has started it.

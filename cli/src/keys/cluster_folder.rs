@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use quorate_node::identity::{AUTHORITIES, CERTIFICATE, CLIENTS, CURVE_KEYS, FILE_BYTES_MAX, KEY};
-use quorate_raft::network::tls::{node_name, node_names};
+use quorate_raft::network::tls::{node_name, node_names, seat_name, seat_names};
 use quorate_zmtp::curve::SecretKey;
 
 use super::authority::{Authority, generate_key};
@@ -69,10 +69,24 @@ impl ClusterFolder {
     /// Creates the folder of a node, with its identity and perhaps its configuration. Returns the
     /// folder.
     pub(crate) fn add_node(&self, id: u64, host: &str, config: Option<&str>) -> Result<PathBuf> {
-        let folder = self.path.join(node_name(id));
+        self.add_host(&node_name(id), &node_names(id, host), config)
+    }
+
+    /// Like [`ClusterFolder::add_node`], for all nodes of a seat. The certificate also names `hosts`.
+    pub(crate) fn add_seat(
+        &self,
+        seat: u64,
+        hosts: &[String],
+        config: Option<&str>,
+    ) -> Result<PathBuf> {
+        self.add_host(&seat_name(seat), &seat_names(seat, hosts), config)
+    }
+
+    fn add_host(&self, name: &str, names: &[String], config: Option<&str>) -> Result<PathBuf> {
+        let folder = self.path.join(name);
         let read = |file| read_text(&self.path.join(file), FILE_BYTES_MAX);
         let (keys, clients) = (read(CURVE_KEYS)?, read(CLIENTS)?);
-        self.create_certified(&folder, &node_names(id, host))?;
+        self.create_certified(&folder, names)?;
         create_file(&folder.join(CURVE_KEYS), &keys)?;
         create_file(&folder.join(CLIENTS), &clients)?;
         if let Some(config) = config {

@@ -7,7 +7,7 @@ use quorate_node::config::HostPort;
 
 pub(crate) const CLIENT_PORT: u16 = 7400;
 pub(crate) const RAFT_PORT: u16 = 7401;
-const ADMIN_PORT: u16 = 7402;
+pub(crate) const ADMIN_PORT: u16 = 7402;
 const HEALTH_PORT: u16 = 7403;
 const HTTP_PORT: u16 = 7450;
 
@@ -44,9 +44,9 @@ pub(crate) fn parse_host(text: &str) -> Result<Host, String> {
 }
 
 /// Returns the configuration file of a node that has its identity in the same folder. `members`
-/// continues the table `[cluster]`.
-pub(crate) fn node_config(host: &Host, cluster: &str, id: u64, members: &str) -> String {
-    let any = host.any_address();
+/// continues the table `[cluster]`. `place` is the key `id` or `seat` with its value.
+pub(crate) fn node_config(host: &Host, cluster: &str, place: (&str, u64), members: &str) -> String {
+    let ((key, number), any) = (place, host.any_address());
     let [client, raft, admin] =
         [CLIENT_PORT, RAFT_PORT, ADMIN_PORT].map(|port| host.with_port(port));
     let cluster = toml::Value::from(cluster);
@@ -54,7 +54,7 @@ pub(crate) fn node_config(host: &Host, cluster: &str, id: u64, members: &str) ->
         r#"# `quorate config default` prints all keys with their defaults.
 
 [node]
-id = {id}
+{key} = {number}
 
 [security]
 # The directory with the identity of this node, relative to this file.

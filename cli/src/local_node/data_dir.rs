@@ -10,8 +10,7 @@ use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 
 /// Printed when a new cluster has begun on a stopped node.
-pub(crate) const NEXT_STEPS: &str =
-    "start this node, and then add others: `quorate cluster token` shows how";
+pub(crate) const NEXT_STEPS: &str = "start this node, and then add others: `quorate cluster token` shows how. Seats need `quorate cluster seat open`";
 
 /// Opens the data directory of a stopped node. Errors have the slug `refused`.
 pub(crate) fn open_data_dir(data_dir: &Path, refused: Slug) -> Result<FileDisk> {

@@ -54,6 +54,28 @@ fn rights(clients: &str) -> Vec<(&str, &str)> {
 }
 
 #[test]
+fn seats_wait_for_the_command_and_keep_their_certificates_after_a_renewal() {
+    let folder = new_cluster();
+    let run = |arguments: &str| quorate(folder.path(), arguments);
+    run("identity new seats --node 10.0.0.1 --node db.example --seats 3").unwrap();
+    run("identity seat seats 4 --host 10.0.0.4").unwrap();
+    run("identity renew seats").unwrap();
+    let check = |seat| run(&format!("config check --config seats/seat-{seat}/quorate.toml"));
+    assert_eq!(check(2).unwrap(), "ok: seat 2\n");
+    let files = files(folder.path());
+    assert!(files["seats/seat-1/quorate.toml"].contains("form = false"));
+    assert!(!files["prod/node-1/quorate.toml"].contains("form = false"));
+    assert!(files.contains_key("seats/seat-3/tls.key"));
+
+    let config = folder.path().join("seats/seat-4/quorate.toml");
+    fs::write(config, &files["seats/seat-1/quorate.toml"]).unwrap();
+    assert!(check(4).unwrap_err().contains("this is seat 1, but the certificate is for"));
+    let error = run("identity new few --node a --node b --seats 1").unwrap_err();
+    assert!(error.contains("--node b would have seat 2"), "{error}");
+    assert!(!folder.path().join("few").exists());
+}
+
+#[test]
 fn each_identity_has_the_files_that_it_needs() {
     let folder = new_cluster();
     quorate(folder.path(), "identity client prod billing --query-only").unwrap();

@@ -43,6 +43,24 @@ pub struct Invitation {
     pub valid_until: String,
 }
 
+/// A seat that a node with an empty data directory can take.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct OpenSeat {
+    /// The id that the node gets.
+    #[serde(with = "text")]
+    pub node_id: u64,
+    /// RFC 3339.
+    pub valid_until: String,
+}
+
+/// The result of `quorate cluster form`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Formed {
+    /// False if the node belonged to a cluster already.
+    pub formed: bool,
+}
+
 /// Keeps a node from leading, or ends that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]

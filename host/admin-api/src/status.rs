@@ -160,6 +160,14 @@ pub struct Health {
 }
 
 impl Health {
+    /// Begins the problem of a node without a cluster. A colon and the reason may follow.
+    pub const NO_CLUSTER: &str = "the node is not part of a cluster yet";
+
+    /// Returns why the node belongs to no cluster, if it has found a reason.
+    pub fn obstacle(&self) -> Option<&str> {
+        self.problem.as_ref()?.strip_prefix(Self::NO_CLUSTER)?.strip_prefix(": ")
+    }
+
     pub fn starting() -> Self {
         Self { problem: Some("the node is still starting".to_owned()), ..Self::default() }
     }

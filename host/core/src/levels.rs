@@ -49,6 +49,9 @@ pub const USERS: u32 = 6;
 /// Level that adds the operation `ChangeAccess`.
 pub const ACCESS: u32 = 7;
 
+/// Level from which all members accept the certificate of a seat, so that a leader may admit a node to one.
+pub const SEATS: u32 = 7;
+
 /// Level that adds these rules for commands without a session:
 ///
 /// - A command can have a position in a sequence.

@@ -66,6 +66,8 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/limits", get(limits::show).post(limits::set))
         .route("/v1/members", get(members::list).post(members::invite))
         .route("/v1/members/{id}/remove", post(members::remove))
+        .route("/v1/seats/{seat}/open", post(members::open_seat))
+        .route("/v1/form", post(members::form))
         .route("/v1/members/{id}/lead", post(members::lead))
         .route("/v1/drain", post(members::drain))
         .route("/v1/modules", get(modules::overview).post(modules::upload))
@@ -90,6 +92,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
             let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/hash, /v1/payloads/convert, \
                         /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/access, /v1/limits, \
                         /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
+                        /v1/seats/SEAT/open, /v1/form, \
                         /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
                         /v1/modules/HASH/check, /v1/modules/HASH/activate, \
                         /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \

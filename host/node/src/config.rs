@@ -54,6 +54,10 @@ pub struct Node {
     /// [`Config::node_id`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
+    /// A stable place in the cluster, from 1 to 999, in place of `id`. With an empty data directory, the node
+    /// replaces the former node of this seat.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seat: Option<u64>,
     /// The name that version-1 clients see; see [`Config::node_name`]. At most 255 bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
@@ -123,7 +127,8 @@ pub struct Cluster {
     /// The nodes that form the cluster, including this one, with their addresses for other nodes.
     /// If members have moved, the others look for them at these addresses.
     pub peers: Peers,
-    /// Allows a node without data and without an invitation to form a new cluster.
+    /// Allows a node without data and without an invitation to form a new cluster. Otherwise it waits for
+    /// `quorate cluster form`.
     pub form: bool,
     /// An invitation to a running cluster. Ignored once the node has data.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -288,13 +293,19 @@ impl Config {
         self.node.id.or_else(|| self.cluster.join.as_ref().map(|token| token.node))
     }
 
+    /// Returns the id with which the node begins if it has no data.
+    pub fn first_id(&self) -> u64 {
+        self.node_id().or(self.node.seat).unwrap_or(1)
+    }
+
     /// Returns true if the data directory belongs to a node already.
     pub fn has_data(&self) -> bool {
         self.node.data_dir.join(quorate_storage::log::FILE).exists()
     }
 
-    /// Returns the configured name, or `node-<id>`.
+    /// Returns the configured name, or `node-<id>`. All nodes of a seat have the name of its first one.
     pub fn node_name(&self, id: u64) -> String {
+        let id = self.node.seat.unwrap_or(id);
         self.node.name.clone().unwrap_or_else(|| format!("node-{id}"))
     }
 
@@ -302,7 +313,7 @@ impl Config {
     /// entry in `cluster.peers` replaces `raft` if the entry is a name, or if `raft` is 0.0.0.0.
     pub fn raft_endpoint(&self, id: u64) -> Endpoint {
         let bound = Endpoint::from(self.listen.raft.0);
-        let peer = self.cluster.peers.0.get(&id);
+        let peer = self.cluster.peers.0.get(&self.node.seat.unwrap_or(id));
         let peer = peer.filter(|peer| bound.0.is_unspecified() || !peer.0.is_numeric());
         self.listen.advertise_raft.clone().or_else(|| peer.cloned()).unwrap_or(bound)
     }
@@ -322,7 +333,13 @@ impl Config {
 
 impl Default for Node {
     fn default() -> Self {
-        Self { id: None, name: None, data_dir: PathBuf::from("/var/lib/quorate"), memory: None }
+        Self {
+            id: None,
+            seat: None,
+            name: None,
+            data_dir: PathBuf::from("/var/lib/quorate"),
+            memory: None,
+        }
     }
 }
 

@@ -73,6 +73,30 @@ pub(crate) fn node_id(disk: &dyn Disk) -> Result<Option<NodeId>, StartError> {
     Ok(log::identity(disk)?.map(|identity| identity.node))
 }
 
+/// Removes the files of a node that has only waited for a cluster, so that the directory can get another
+/// identity. Files with a cluster, a vote or an entry stay.
+///
+/// # Errors
+/// If the files cannot be read, or do not belong together.
+pub(crate) async fn remove_unused(driver: &Driver, disk: &Arc<dyn Disk>) -> Result<(), StartError> {
+    if log::identity(&**disk)?.is_none_or(|identity| identity.cluster != [0; 16]) {
+        return Ok(());
+    }
+    let (tuning, metrics) = (Tuning::default(), Arc::new(Metrics::new()));
+    let (log, state) = open(driver, disk, &ExpectedIdentity::Existing, &tuning, &metrics).await?;
+    let is_unused =
+        log.vote().is_none() && log.bounds().last.is_none() && state.applied().is_none();
+    state.close().await;
+    log.close().await.map_err(io::Error::other)?;
+    if is_unused {
+        // The log comes last, because a state without a log is refused.
+        for name in [STATE_FILE, log::END_FILE, LOG_FILE] {
+            disk.remove(name)?;
+        }
+    }
+    Ok(())
+}
+
 /// Opens the log and the state, or creates them. Checks that they belong together.
 pub(crate) async fn open(
     driver: &Driver,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_admin_api::Health;
+use quorate_core::query;
 use quorate_raft::NotLeader;
 use quorate_raft::network::peer_client::ask_read_index;
 use quorate_raft::types::NodeId;
@@ -27,13 +28,15 @@ const CATCH_UP_STEP: Duration = Duration::from_millis(10);
 /// Time without a majority after which requests no longer wait for one. An election, or the restart of a
 /// node, takes less. Longer election timeouts extend it.
 const MAJORITY_WAIT_MIN: Duration = Duration::from_secs(5);
-const NO_MAJORITY: &str = "no majority";
+pub(crate) const NO_MAJORITY: &str = "no majority";
 
 /// Findings of background tasks about the health of this node.
 #[derive(Debug, Default)]
 pub(crate) struct HealthSigns {
     /// The members that answered when this node last asked all of them.
     pub(crate) reached: Mutex<BTreeSet<NodeId>>,
+    /// The reason why this node belongs to no cluster yet.
+    pub(crate) obstacle: Mutex<Option<String>>,
     /// The cluster has as many sessions as its limit allows.
     pub(crate) has_sessions_max: AtomicBool,
     /// The problem of the verdict, if the node has lacked a majority for a while.
@@ -60,7 +63,9 @@ pub(crate) fn verdict(node: &NodeContext) -> Health {
     let problem = if node.failure.get().is_some() {
         Some("the node has failed".to_owned())
     } else if voters.is_empty() {
-        Some("the node is not part of a cluster yet".to_owned())
+        let obstacle = node.health_signs.obstacle.lock().clone();
+        let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));
+        Some(format!("{}{obstacle}", Health::NO_CLUSTER))
     } else if !voters.is_quorum(|voter| answering.contains(voter)) {
         Some(format!("{NO_MAJORITY}: {count}"))
     } else if leader.is_none() {
@@ -85,6 +90,21 @@ fn refusal_of_clients(node: &NodeContext) -> Option<&'static str> {
     let has_sessions_max = node.health_signs.has_sessions_max.load(Ordering::Relaxed);
     (has_sessions_max && node.consensus.leadership().is_leader)
         .then_some("new clients are refused: the cluster has `sessions-max` sessions")
+}
+
+/// Returns the reason if this node lacks a vote that it should have. Until it has the vote, no other voter
+/// may be stopped. A spare node needs none.
+pub(crate) fn missing_vote(node: &NodeContext) -> Option<String> {
+    let voters = node.consensus.status().voters;
+    if voters.contains(node.id()) && !voters.is_joint() {
+        return None;
+    }
+    let plan = query::membership_plan(&*node.state.view()).ok().flatten();
+    match plan.and_then(|plan| Some(plan.members.get(&node.id())?.replaces)) {
+        Some(0) => None,
+        Some(former) => Some(format!("the node replaces node {former}, and has no vote yet")),
+        None => Some("the node has no vote".to_owned()),
+    }
 }
 
 /// Waits until this node has applied every command that was acknowledged before the call, as a query does.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate_core::access::{AccessList, ClientKey, Rights};
 use quorate_gateway::client_socket::Caller;
-use quorate_raft::network::tls::{ANY_NODE, Tls, node_name};
+use quorate_raft::network::tls::{ANY_NODE, Tls, is_for_node, named_seat, seat_name};
 use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
 use quorate_zmtp::ServerSecurity;
@@ -138,11 +138,12 @@ impl NodeIdentity {
     pub async fn start(
         folder: &Path,
         node: NodeId,
+        seat: Option<u64>,
         driver: &Driver,
     ) -> Result<Self, IdentityError> {
         let (folder, clock) = (folder.to_path_buf(), driver.clone());
         let curve_folder = folder.clone();
-        let read_tls = move || TlsFiles::read(&folder);
+        let read_tls = move || TlsFiles::read(&folder, seat);
         let parse_tls = move |files: &TlsFiles| files.parse_for(Some(node), clock.wall_us());
         let (tls, tls_error) = follow(driver, read_tls, parse_tls).await?;
         let read_curve = move || CurveFiles::read(&curve_folder);
@@ -322,8 +323,13 @@ where
 ///
 /// # Errors
 /// Those of [`NodeIdentity::start`].
-pub fn check(folder: &Path, node: Option<NodeId>, now_us: u64) -> Result<(), IdentityError> {
-    TlsFiles::read(folder)?.parse_for(node, now_us)?;
+pub fn check(
+    folder: &Path,
+    node: Option<NodeId>,
+    seat: Option<u64>,
+    now_us: u64,
+) -> Result<(), IdentityError> {
+    TlsFiles::read(folder, seat)?.parse_for(node, now_us)?;
     read_curve(folder).map(drop)
 }
 
@@ -340,7 +346,12 @@ pub fn read_curve(folder: &Path) -> Result<CurveKeys, IdentityError> {
 /// # Errors
 /// If a file is missing or wrong.
 pub fn read_tls(folder: &Path) -> Result<Tls, IdentityError> {
-    TlsFiles::read(folder)?.parse()
+    TlsFiles::read(folder, None)?.parse()
+}
+
+/// Returns the names of a seat's certificate and private key in a folder that all seats share.
+pub fn seat_files(seat: u64) -> [String; 2] {
+    ["crt", "key"].map(|extension| format!("{}.{extension}", seat_name(seat)))
 }
 
 /// Returns a warning if the own certificate ends soon or has ended.
@@ -365,6 +376,9 @@ pub(crate) fn seconds_left(tls: &Tls, driver: &Driver) -> Option<i64> {
 #[derive(PartialEq, Eq)]
 struct TlsFiles {
     folder: PathBuf,
+    seat: Option<u64>,
+    /// The files of the certificate and the key.
+    names: [String; 2],
     authorities: String,
     certificate: String,
     key: String,
@@ -426,40 +440,49 @@ fn is_private(user: u32, group: u32, mode: u32) -> bool {
 }
 
 impl TlsFiles {
-    fn read(folder: &Path) -> Result<Self, IdentityError> {
+    fn read(folder: &Path, seat: Option<u64>) -> Result<Self, IdentityError> {
+        let exists = |name: &str| folder.join(name).exists();
+        let shared = seat.map(seat_files).filter(|[own, _]| exists(own) || !exists(CERTIFICATE));
+        let names = shared.unwrap_or_else(|| [CERTIFICATE, KEY].map(str::to_owned));
         Ok(Self {
             folder: folder.to_path_buf(),
+            seat,
             authorities: read(folder, AUTHORITIES, Secrecy::Public)?,
-            certificate: read(folder, CERTIFICATE, Secrecy::Public)?,
-            key: read(folder, KEY, Secrecy::Secret)?,
+            certificate: read(folder, &names[0], Secrecy::Public)?,
+            key: read(folder, &names[1], Secrecy::Secret)?,
+            names,
         })
     }
 
     fn parse(&self) -> Result<Tls, IdentityError> {
-        let fail = |name, problem| {
+        let [certificate_file, key_file] = &self.names;
+        let fail = |name: &str, problem| {
             let file = self.folder.join(name);
             IdentityError { file, problem, hint: MAKE_AGAIN }
         };
         let authorities = certificates(&self.authorities);
         let authorities = authorities.map_err(|problem| fail(AUTHORITIES, problem))?;
         let chain = certificates(&self.certificate);
-        let chain = chain.map_err(|problem| fail(CERTIFICATE, problem))?;
+        let chain = chain.map_err(|problem| fail(certificate_file, problem))?;
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes());
-        let key = key.map_err(|error| fail(KEY, format!("no private key: {error}")))?;
-        Tls::new(authorities, chain, key).map_err(|error| fail(CERTIFICATE, error.to_string()))
+        let key = key.map_err(|error| fail(key_file, format!("no private key: {error}")))?;
+        Tls::new(authorities, chain, key).map_err(|error| fail(certificate_file, error.to_string()))
     }
 
     /// Also checks that the other nodes accept the certificate.
     fn parse_for(&self, node: Option<NodeId>, now_us: u64) -> Result<Tls, IdentityError> {
         let tls = self.parse()?;
         let fail = |problem, hint| {
-            Err(IdentityError { file: self.folder.join(CERTIFICATE), problem, hint })
+            Err(IdentityError { file: self.folder.join(&self.names[0]), problem, hint })
         };
         let names = tls.names();
-        let is_named = |name: &str| names.iter().any(|own| own == name);
-        if !is_named(ANY_NODE) || node.is_some_and(|node| !is_named(&node_name(node))) {
+        let (is_own, node) = match (self.seat, node) {
+            (Some(seat), _) => (named_seat(&names) == Some(seat), format!("seat {seat}")),
+            (None, Some(node)) => (is_for_node(&names, node), format!("node {node}")),
+            (None, None) => (true, "a node".to_owned()),
+        };
+        if !is_own || !names.iter().any(|name| name == ANY_NODE) {
             let names = names.join(", ");
-            let node = node.map_or_else(|| "a node".to_owned(), |node| format!("node {node}"));
             let problem = format!("this is {node}, but the certificate is for {names}");
             return fail(problem, "copy the directory of this node again");
         }

@@ -29,7 +29,9 @@ pub use raft_group::RaftGroup;
 pub use settings::{Environment, Settings, Tuning};
 pub use start::config_check::{check_config, impossible_origins};
 pub use start::error::StartError;
+pub use start::seat::id_in_seat;
 pub use tasks::access::FollowedAccess;
+pub use tasks::formation::{Formation, Obstacle};
 pub use tasks::members::Members;
 
 /// Stack of each thread in a node's runtime, in bytes. The threads run queries.

@@ -241,6 +241,12 @@ impl Node {
         })
     }
 
+    /// Waits until the leader has given this node, which has no data, the next id of its seat. Then call
+    /// [`Node::shutdown`], and start the node again. Cancel-safe.
+    pub fn admitted(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.group.formation().admitted())
+    }
+
     /// Answers the HTTP requests that were accepted, transfers leadership, tells the clients, flushes the
     /// data and closes the files, within a limited time.
     ///

@@ -58,6 +58,7 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(10);
 pub struct RaftGroup {
     pub(crate) node: NodeContext,
     members: Members,
+    formation: Formation,
     converter: Converter,
     access: FollowedAccess,
     queries: Queries,
@@ -104,10 +105,11 @@ impl RaftGroup {
             announced: peers.announced.clone(),
             acknowledged: peers.acknowledged,
             committed_earlier: Arc::default(),
+            watched: Default::default(),
             is_drained: Arc::default(),
         };
-        let genesis_hash = genesis.hash();
-        let peer_service = peer_service(&members, genesis_hash, loader.clone());
+        let formation = Formation::new(node.clone(), Arc::clone(&genesis));
+        let peer_service = peer_service(&members, formation.clone(), loader.clone());
         let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure));
         let (live_queries, live_query_task) = live_queries(&node, queries.clone());
         let upgrader = LevelUpgrader { node: node.clone(), announced: peers.announced.clone() };
@@ -140,7 +142,6 @@ impl RaftGroup {
             local_node: node.local_node.clone(),
             transport: Arc::clone(&node.transport),
         });
-        let formation = Formation { node: node.clone(), genesis: genesis_hash };
         let maintenance = Maintenance {
             node: node.clone(),
             kept_log: peers.kept,
@@ -161,7 +162,7 @@ impl RaftGroup {
             driver.task(health::report(node.clone())),
             driver.task(checker.run()),
             driver.task(upgrader.run()),
-            driver.task(formation.run()),
+            driver.task(formation.clone().run()),
             driver.task(members.clone().run()),
             driver.task(contact.run()),
             driver.task(maintenance.run()),
@@ -172,6 +173,7 @@ impl RaftGroup {
         Self {
             node,
             members,
+            formation,
             converter: Converter::new(engine, driver),
             access,
             queries,
@@ -242,6 +244,15 @@ impl RaftGroup {
 
     pub fn access(&self) -> &FollowedAccess {
         &self.access
+    }
+
+    pub fn formation(&self) -> &Formation {
+        &self.formation
+    }
+
+    /// Returns the reason if this node lacks a vote that it should have.
+    pub fn missing_vote(&self) -> Option<String> {
+        health::missing_vote(&self.node)
     }
 
     pub fn converter(&self) -> &Converter {
@@ -400,10 +411,10 @@ fn live_queries(node: &NodeContext, queries: Queries) -> (LiveQueries, BoxFuture
     LiveQueries::new(deps, Box::new(catch_up))
 }
 
-fn peer_service(members: &Members, genesis: [u8; 32], loader: Loader) -> PeerService {
+fn peer_service(members: &Members, formation: Formation, loader: Loader) -> PeerService {
     let node = &members.node;
     let settings = &node.settings;
-    let adding = members.clone();
+    let (adding, seating, genesis) = (members.clone(), members.clone(), formation.genesis_hash);
     PeerService::new(PeerServiceDeps {
         consensus: node.consensus.clone(),
         local_node: node.local_node.clone(),
@@ -418,6 +429,15 @@ fn peer_service(members: &Members, genesis: [u8; 32], loader: Loader) -> PeerSer
             let members = adding.clone();
             Box::pin(async move { members.add(request).await })
         }),
+        take_seat: Arc::new(move |request| {
+            let members = seating.clone();
+            Box::pin(async move { members.seat(request).await })
+        }),
+        form: Arc::new(move || {
+            let formation = formation.clone();
+            Box::pin(async move { formation.obey().await.map_err(|obstacle| obstacle.to_string()) })
+        }),
+        may_form: settings.may_form,
         is_drained: members.is_drained.subscribe(),
         timing: settings.timing,
         driver: node.driver.clone(),

@@ -33,6 +33,8 @@ const RESERVE_BYTES: u64 = 64 << 20;
 pub struct Settings {
     /// Id of this node.
     pub node: NodeId,
+    /// Without data, the node asks its peers for the next id of this seat.
+    pub seat: Option<u64>,
     /// While the cluster forms, nodes with another cluster name are refused.
     pub cluster_name: String,
     /// Name and addresses of this node. The incarnation is ignored, because it comes from the data
@@ -42,7 +44,7 @@ pub struct Settings {
     pub peers: BTreeMap<NodeId, String>,
     /// Joins a running cluster, if the node has no data yet.
     pub join: Option<JoinToken>,
-    /// Allows a node without data and without a token to form a new cluster.
+    /// Allows a node without data and without a token to form a new cluster by itself.
     pub may_form: bool,
     pub timing: Timing,
     /// Log kept for followers that are behind.
@@ -87,6 +89,7 @@ impl Settings {
         };
         Self {
             node,
+            seat: config.node.seat,
             cluster_name: config.cluster.name.clone(),
             member,
             peers: peers.iter().map(|(id, endpoint)| (*id, endpoint.0.to_string())).collect(),
@@ -117,6 +120,8 @@ pub struct Tuning {
     pub consistency_check_interval: Duration,
     /// Approximate size of the keys and values that a consistency check compares.
     pub consistency_check_bytes: usize,
+    /// A seat goes to a new data directory only after its node has been silent for so long.
+    pub seat_silence: Duration,
     pub log: log::Config,
     pub state: state::Options,
 }
@@ -128,6 +133,7 @@ impl Default for Tuning {
             apply_lag_max: 256,
             consistency_check_interval: Duration::ZERO,
             consistency_check_bytes: 64 << 20,
+            seat_silence: Duration::from_secs(30),
             log: log::Config::default(),
             state: state::Options::default(),
         }

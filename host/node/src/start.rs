@@ -13,4 +13,5 @@ pub(crate) mod listeners;
 mod log_replay;
 pub(crate) mod memory_budget;
 pub(crate) mod resources;
+pub(crate) mod seat;
 pub(crate) mod stale_data_check;

@@ -11,6 +11,7 @@ pub mod membership;
 pub mod network;
 pub mod rpc;
 pub mod runtime;
+pub mod seat;
 pub mod start;
 mod timing;
 pub mod types;

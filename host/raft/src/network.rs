@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
+use super::seat::seat_of;
 use super::types::{Member, NodeId};
 
 pub mod acknowledged;
@@ -80,6 +81,8 @@ pub enum Caller {
     Unproven,
     /// The certificate belongs to this node.
     Node { node: NodeId, remote: SocketAddr },
+    /// The certificate is valid for all ids of this seat.
+    Seat { seat: u64, remote: SocketAddr },
 }
 
 impl Caller {
@@ -93,7 +96,14 @@ impl Caller {
                 );
                 Err(Refused { reason })
             }
-            Self::Node { .. } | Self::Unproven => Ok(()),
+            Self::Seat { seat, remote } if seat != seat_of(claimed) => {
+                tracing::warn!(%remote, seat, claimed, "refused a node that claims another seat");
+                let reason = format!(
+                    "the call comes from node {claimed}, but the certificate is that of seat {seat}"
+                );
+                Err(Refused { reason })
+            }
+            Self::Node { .. } | Self::Seat { .. } | Self::Unproven => Ok(()),
         }
     }
 }

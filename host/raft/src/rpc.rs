@@ -38,6 +38,7 @@ mod levels;
 mod module;
 #[cfg(test)]
 mod release_test;
+mod seat;
 mod snapshot;
 
 pub(super) use digest::{decode_digest, decode_digest_index, encode_digest, encode_digest_index};
@@ -46,6 +47,7 @@ pub(super) use join::{decode_announcement, encode_announcement};
 pub(super) use leader_loss::LeaderLoss;
 pub(super) use levels::{decode_levels, encode_levels};
 pub use module::{Readiness, ask_ready, asked_ready};
+pub use seat::{SeatAnswer, SeatRequest};
 pub use snapshot::{SnapshotAnswer, SnapshotBegin, SnapshotChunk};
 
 /// Version of the envelope and the bodies.
@@ -83,6 +85,12 @@ pub enum Kind {
     Announce = 10,
     /// Asks to join the cluster. Comes from a node that is no member yet.
     Join = 11,
+    /// Asks for the next id of a seat. Comes from a node without data.
+    TakeSeat = 30,
+    /// [`Kind::Introduce`] for `quorate cluster form`. A node that waits for this command answers only this call.
+    IntroduceToForm = 31,
+    /// Passes `quorate cluster form` to the node with the lowest id.
+    Form = 32,
     /// Asks for the digest in a consistency check.
     Digest = 20,
     /// Asks if a module is compiled, before it is activated.
@@ -97,7 +105,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 19] = [
         Self::Append,
         Self::AppendStream,
         Self::Vote,
@@ -109,6 +117,9 @@ impl Kind {
         Self::Introduce,
         Self::Announce,
         Self::Join,
+        Self::TakeSeat,
+        Self::IntroduceToForm,
+        Self::Form,
         Self::Digest,
         Self::ModuleReady,
         Self::Levels,

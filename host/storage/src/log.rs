@@ -34,6 +34,7 @@ mod read;
 mod tail;
 mod writer;
 
+pub use end_marker::END_FILE;
 pub use entry::{EntryKind, LogEntry, Vote};
 pub use error::Error;
 use error::IntoIo;

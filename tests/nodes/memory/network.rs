@@ -129,6 +129,8 @@ impl Network {
     /// Adds a running node, which listens at a raft address.
     pub fn attach(&self, address: &str, listener: Listener) {
         let mut state = self.state();
+        // The successor in a seat has the address of the former node.
+        state.addresses.retain(|_, known| known != address);
         state.addresses.insert(listener.node, address.to_owned());
         state.listeners.insert(address.to_owned(), listener);
     }
@@ -166,7 +168,7 @@ impl Network {
         found.map(|(node, _)| *node)
     }
 
-    /// Returns the ids of all nodes that have ever run.
+    /// Returns the ids of all nodes that have ever run, unless another one has taken their address.
     pub fn known_nodes(&self) -> Vec<u64> {
         self.state().addresses.keys().copied().collect()
     }

@@ -22,16 +22,21 @@ use super::{ClientPort, Host, Listener, Network};
 /// Time after which an HTTP API gives up on a request. Many faults last longer.
 pub const ANSWER_TIME: Duration = Duration::from_secs(2);
 
+/// Returns the IP address of a node in one of many networks.
+pub fn host(node: NodeId, network: u32) -> String {
+    format!("10.{}.{network}.{}", node / 1000, node % 1000)
+}
+
 pub fn raft_address(node: NodeId) -> String {
-    format!("10.0.0.{node}:7100")
+    format!("{}:7100", host(node, 0))
 }
 
 pub fn client_endpoint(node: NodeId) -> String {
-    format!("tcp://10.0.0.{node}:7001")
+    format!("tcp://{}:7001", host(node, 0))
 }
 
 pub fn admin_address(node: NodeId) -> String {
-    format!("10.0.0.{node}:7200")
+    format!("{}:7200", host(node, 0))
 }
 
 pub fn node_name(node: NodeId) -> String {
@@ -42,6 +47,7 @@ pub fn node_name(node: NodeId) -> String {
 pub fn settings(node: NodeId, nodes: NodeId) -> Settings {
     Settings {
         node,
+        seat: None,
         cluster_name: "simulation".to_owned(),
         member: Member {
             incarnation: [0; 16],

@@ -44,7 +44,8 @@ struct Output<'a> {
 }
 
 pub(crate) async fn run(args: &BackupRestoreArgs, options: &GlobalArgs) -> Result {
-    let restore = Restore::begin(read_config(&args.source, None)?.config, "the backup".to_owned())?;
+    let restore =
+        Restore::begin(read_config(&args.source, None)?.config, "the backup".to_owned()).await?;
     let directory = temporary_directory()?;
     let file = directory.path().join("snapshot");
     let state = extract(&args.state, &file, &Target::open(&file, options)?, options).await?;

@@ -4,7 +4,7 @@ mod backup;
 
 use std::time::Duration;
 
-use quorate_admin_api::{ConsistencyOutcome, MemberInfo, MemberStatus, Role, Status};
+use quorate_admin_api::{ConsistencyOutcome, Health, MemberInfo, MemberStatus, Role, Status};
 use quorate_node::admin::LAG_MAX;
 use quorate_protocol::v2::Member;
 use serde::Serialize;
@@ -139,9 +139,7 @@ impl ClusterReport {
         }));
         let members = members.unwrap_or_default();
         let mut notes: Vec<String> = survey.statuses().flat_map(notes).collect();
-        notes.extend(
-            members.iter().filter_map(|it| Some(format!("node {}: {}", it.id, it.note.as_ref()?))),
-        );
+        notes.extend(members.iter().filter_map(member_note));
         let backup = BackupVerdict::new(survey.statuses());
         notes.extend(survey.stray_endpoints);
         let nodes: Vec<_> =
@@ -259,6 +257,9 @@ fn lost_majority(survey: &Survey) -> Option<String> {
 /// Returns the problems that a node reports.
 fn node_problems(status: &Status) -> Vec<String> {
     let id = status.node_id;
+    if let Some(obstacle) = status.health.as_ref().and_then(Health::obstacle) {
+        return vec![format!("node {id} is not part of a cluster: {obstacle}")];
+    }
     let mut problems = Vec::new();
     if status.role == Role::Stopped {
         problems.push(format!("node {id} is starting or stopping"));
@@ -285,6 +286,16 @@ fn notes(status: &Status) -> impl Iterator<Item = String> {
         status.drained.then_some("drained, until `quorate cluster drain --off` or a restart");
     let notes = drained.into_iter().chain(status.certificate.as_deref());
     notes.map(|note| format!("node {}: {note}", status.node_id))
+}
+
+/// A note about a seat names its nodes itself.
+fn member_note(member: &MemberStatus) -> Option<String> {
+    let note = member.note.as_ref()?;
+    Some(if note.starts_with("seat ") {
+        note.clone()
+    } else {
+        format!("node {}: {note}", member.id)
+    })
 }
 
 /// Returns why a member does not help the cluster, as the leader sees it.

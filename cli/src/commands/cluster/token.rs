@@ -74,7 +74,7 @@ pub(crate) async fn run(args: &TokenArgs, options: &GlobalArgs) -> Result {
         Some((cluster, address, name)) => {
             let (node, join) = (invitation.node_id, &invitation.join);
             let join = format!("join = \"{join}\"\n");
-            let config = node_config(address, &name, node, &join);
+            let config = node_config(address, &name, ("id", node), &join);
             let folder = cluster.add_node(node, &address.to_string(), Some(&config));
             if folder.is_err() {
                 // Nobody has the token. If this fails, the invitation expires.

@@ -14,6 +14,7 @@ use quorate_node::config::Config;
 use quorate_node::identity::read_curve;
 use quorate_node::repair::new_cluster::{self, ForkError};
 use quorate_runtime::error_chain::ErrorChain;
+use quorate_storage::disk::Disk;
 use quorate_storage::file_disk::FileDisk;
 use serde::Serialize;
 
@@ -101,7 +102,8 @@ struct RestoredAccess {
 }
 
 pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Result {
-    let restore = Restore::begin(read_config(&args.source, None)?.config, input::name(&args.file))?;
+    let restore =
+        Restore::begin(read_config(&args.source, None)?.config, input::name(&args.file)).await?;
     print_result(
         &restore.finish(&args.file, args.access, options).await?,
         RestoreOutput::text,
@@ -112,18 +114,18 @@ pub(crate) async fn run(args: &SnapshotRestoreArgs, options: &GlobalArgs) -> Res
 /// An empty data directory, in which no node starts until a restore has succeeded.
 pub(crate) struct Restore {
     config: Config,
-    disk: FileDisk,
+    disk: Arc<dyn Disk>,
     /// Names the source in errors.
     what: String,
 }
 
 impl Restore {
     /// Marks the directory. Whatever fails afterwards, no empty cluster starts there.
-    pub(crate) fn begin(config: Config, what: String) -> Result<Self> {
+    pub(crate) async fn begin(config: Config, what: String) -> Result<Self> {
         // If each founder took the data, there would be several clusters with the same keys.
         let peers = &config.cluster.peers.0;
         if let Some(first) = peers.keys().min().filter(|_| peers.len() > 1)
-            && config.node_id() != Some(*first)
+            && config.node_id().or(config.node.seat) != Some(*first)
         {
             let text = format!(
                 "cannot restore {what}: this is not node {first}, the first in [cluster.peers]"
@@ -135,7 +137,9 @@ impl Restore {
         }
         let disk = FileDisk::open(&config.node.data_dir);
         let disk = disk.map_err(|error| refused(&what, Slug::RecoveryRefused, &error))?;
-        new_cluster::begin_restore(&disk).map_err(|error| failed(&what, &config, &error))?;
+        let disk: Arc<dyn Disk> = Arc::new(disk);
+        let marked = new_cluster::begin_restore(&disk, &driver()?).await;
+        marked.map_err(|error| failed(&what, &config, &error))?;
         Ok(Self { config, disk, what })
     }
 
@@ -155,10 +159,9 @@ impl Restore {
         }
         let progress = Progress::new(options);
         progress.begin(0, "restoring the snapshot");
-        let node = config.node_id().unwrap_or(1);
+        let node = config.first_id();
         let keeps = |list: &AccessList| access.keeps(list, &config);
-        let restored =
-            new_cluster::restore_with(Arc::new(disk), &driver()?, node, snapshot, &keeps).await;
+        let restored = new_cluster::restore_with(disk, &driver()?, node, snapshot, &keeps).await;
         progress.end();
         let restored = restored.map_err(|error| failed(&what, &config, &error))?;
         Ok(RestoreOutput {

@@ -1,24 +1,25 @@
-//! `/v1/members` and `/v1/drain`: the members of the cluster, and changes of them.
+//! `/v1/members`, `/v1/seats`, `/v1/form` and `/v1/drain`: the members of the cluster, and changes of them.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Path;
-use quorate_admin_api::{Done, Drain, ErrorCode, Invitation, MemberStatus, NewMember, rfc3339};
+use quorate_admin_api::{
+    Done, Drain, ErrorCode, Formed, Invitation, MemberStatus, NewMember, OpenSeat, rfc3339,
+};
 use quorate_core::query;
 use quorate_core::records::{MembershipPlan, PlannedMember};
 use quorate_raft::ProposeError;
+use quorate_raft::seat::{SEAT_MAX, seat_of};
 use quorate_raft::types::NodeId;
 
 use super::error::{HttpError, Reply};
 use super::request::JsonBody;
 use super::state::Admin;
 use crate::config::JoinToken;
-use crate::tasks::members::{LAG_MAX, Members};
+use crate::tasks::formation::Obstacle;
+use crate::tasks::members::{INVITATION_TIME, LAG_MAX, Members, seats};
 
-/// Time in which an invited node must join.
-const INVITATION_TIME: Duration = Duration::from_secs(3600);
 /// Largest number of nodes in a plan.
 const NODES_MAX: usize = 64;
 
@@ -28,6 +29,28 @@ pub(super) async fn list(admin: Admin) -> Reply<Vec<MemberStatus>> {
 
 pub(super) async fn invite(admin: Admin, JsonBody(new): JsonBody<NewMember>) -> Reply<Invitation> {
     Ok(Json(admin.group()?.members().invite(new.replaces).await?))
+}
+
+pub(super) async fn open_seat(admin: Admin, Path(seat): Path<u64>) -> Reply<OpenSeat> {
+    Ok(Json(admin.group()?.members().open_seat(seat).await?))
+}
+
+pub(super) async fn form(admin: Admin) -> Reply<Formed> {
+    let formed = admin.group()?.formation().command().await.map_err(|obstacle| {
+        let message = format!("no cluster was formed: {obstacle}");
+        match obstacle {
+            Obstacle::Waiting(_) => HttpError::unavailable(ErrorCode::NotFormed, message)
+                .hint("start all nodes of [cluster.peers], and try again"),
+            Obstacle::Cluster(_) | Obstacle::Configuration(_) => {
+                HttpError::conflict(ErrorCode::NotFormed, message)
+            }
+            Obstacle::Unconfirmed(reason) => {
+                HttpError::unavailable(ErrorCode::OutcomeUnknown, reason)
+                    .hint("run the command again")
+            }
+        }
+    })?;
+    Ok(Json(Formed { formed }))
 }
 
 pub(super) async fn remove(admin: Admin, Path(node): Path<NodeId>) -> Reply<Done> {
@@ -74,10 +97,7 @@ impl Members {
                 if let Some(node) = replaces.filter(|node| !is_planned(node)) {
                     return Err(unknown_node(node));
                 }
-                if plan.members.len() >= NODES_MAX {
-                    let message = format!("the cluster has {NODES_MAX} nodes already");
-                    return Err(HttpError::conflict(ErrorCode::TooManyNodes, message));
-                }
+                check_room(plan)?;
                 // A new token for the same place replaces an earlier one that nobody has used.
                 let joined = self.node.consensus.members();
                 plan.members.retain(|node, planned| {
@@ -88,6 +108,10 @@ impl Members {
                     join_until_us,
                     replaces: replaces.unwrap_or(0),
                 };
+                // The node must not count as the node of another one's seat.
+                while plan.members.keys().any(|node| seat_of(*node) == seat_of(plan.next_node)) {
+                    plan.next_node += 1;
+                }
                 plan.members.insert(plan.next_node, invited);
                 plan.next_node += 1;
                 Ok(())
@@ -99,6 +123,38 @@ impl Members {
             join: token.to_string(),
             valid_until: rfc3339(join_until_us),
         })
+    }
+
+    /// Lets a node with an empty data directory take a seat that has no node.
+    pub async fn open_seat(&self, seat: u64) -> Result<OpenSeat, HttpError> {
+        if !(1..=SEAT_MAX).contains(&seat) {
+            return Err(HttpError::invalid(format!("a seat is a number from 1 to {SEAT_MAX}")));
+        }
+        let until_us = self.token_start_us() + INVITATION_TIME.as_micros() as u64;
+        let plan = self
+            .change_plan(|plan| {
+                self.check_seat_level()
+                    .map_err(|reason| HttpError::unavailable(ErrorCode::Busy, reason))?;
+                let members = self.node.consensus.members();
+                if let Some(node) = seats::occupants(plan, &members, seat).last() {
+                    let message = format!("node {node} has seat {seat}");
+                    return Err(HttpError::conflict(ErrorCode::SeatTaken, message)
+                        .hint("a node that has lost its data takes its seat again by itself"));
+                }
+                let open = seats::reservation(plan, &members, seat);
+                match open.and_then(|node| plan.members.get_mut(&node)) {
+                    Some(planned) => planned.join_until_us = until_us,
+                    None => {
+                        check_room(plan)?;
+                        seats::reserve(plan, seat, 0, until_us);
+                    }
+                }
+                Ok(())
+            })
+            .await?;
+        let node_id = plan.members.into_keys().rfind(|node| seat_of(*node) == seat);
+        let node_id = node_id.expect("the plan has the reservation");
+        Ok(OpenSeat { node_id, valid_until: rfc3339(until_us) })
     }
 
     /// Removes a node from the plan. Refuses if too few of the other voters answer.
@@ -199,6 +255,14 @@ impl Members {
             }
         }
     }
+}
+
+fn check_room(plan: &MembershipPlan) -> Result<(), HttpError> {
+    if plan.members.len() < NODES_MAX {
+        return Ok(());
+    }
+    let message = format!("the cluster has {NODES_MAX} nodes already");
+    Err(HttpError::conflict(ErrorCode::TooManyNodes, message))
 }
 
 fn unknown_node(node: NodeId) -> HttpError {

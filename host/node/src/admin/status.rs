@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use quorate_admin_api::{
     ConsistencyCheckStatus, ConsistencyOutcome, Health, MemberInfo, ModuleStatus, Role, Status,
 };
-use quorate_core::query;
+use quorate_core::{levels, query};
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::machine::consistency_checks::ConsistencyStatus;
 use quorate_raft::membership::Voters;
@@ -23,6 +23,8 @@ use crate::raft_group::RaftGroup;
 
 /// A node that has more committed entries than this to apply is not ready.
 const APPLY_LAG_MAX: u64 = 1024;
+const UNCONFIRMED: &str = "no majority confirms the leader";
+const BEHIND: &str = "the node has not caught up with a leader that a majority confirms";
 
 pub(super) async fn status(admin: Admin) -> Json<Status> {
     Json(admin.status())
@@ -147,9 +149,16 @@ impl AdminState {
                 .leads_without_serving()
                 .then_some("the node leads, but does not serve clients yet")
         });
+        // A leader of an older release may not tell a follower how far it must be.
+        let may_ask =
+            query::levels(&*group.state().view()).is_ok_and(|it| it.core >= levels::SEATS);
         let cannot_read = match status.leader {
-            Some(leader) => leader == self.node && group.catch_up().await.is_err(),
-            None => true,
+            Some(leader) if leader == self.node => {
+                group.catch_up().await.err().map(|_| UNCONFIRMED)
+            }
+            Some(_) if may_ask => group.catch_up().await.err().map(|_| BEHIND),
+            Some(_) => None,
+            None => Some(UNCONFIRMED),
         };
         let no_module =
             status.module.is_none().then(|| match self.apply_status.first_module_refused() {
@@ -164,10 +173,8 @@ impl AdminState {
         let fault = group.failure().get().map(|fault| fault.message);
         vec![
             Check::new("leader", no_leader),
-            Check::new(
-                "linearizable_read",
-                cannot_read.then_some("no majority confirms the leader"),
-            ),
+            Check::new("linearizable_read", cannot_read),
+            Check::new("vote", group.missing_vote().as_deref()),
             Check::new("new_clients", refusal),
             Check::new("module_loaded", no_module.as_deref()),
             Check::new("disk_space", group.reserve().problem()),

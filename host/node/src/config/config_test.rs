@@ -261,6 +261,22 @@ fn a_node_that_joins_needs_neither_id_nor_peers() {
 }
 
 #[test]
+fn seat_chooses_the_address_and_the_name_for_all_its_ids() {
+    let text = b"[cluster.peers]\n1 = \"tcp://one:7401\"\n2 = \"tcp://two:7401\"\n";
+    let seat = |number| ("QUORATE_NODE__SEAT", number);
+    let config = load_text(text, &[seat("2")]).unwrap().config;
+    assert_eq!(config.raft_endpoint(1002).to_string(), "tcp://two:7401");
+    assert_eq!((config.first_id(), config.node_name(1002)), (2, "node-2".to_owned()));
+    // A later seat is no founder.
+    assert!(load_text(text, &[seat("4")]).is_ok());
+    for wrong in ["0", "1000"] {
+        assert!(load_text(text, &[seat(wrong)]).unwrap_err().contains("between 1 and 999"));
+    }
+    let error = load_text(text, &[seat("2"), ("QUORATE_NODE__ID", "2")]).unwrap_err();
+    assert!(error.contains("node.seat and node.id are both set"), "{error}");
+}
+
+#[test]
 fn other_nodes_are_told_a_name_or_the_bound_address() {
     let endpoint = |listen: &str, peer: &str| {
         let text = format!(

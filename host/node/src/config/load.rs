@@ -291,8 +291,8 @@ fn insert(table: &mut Table, parts: &[&str], value: Value) {
 fn convert(parts: &[&str], text: &str) -> Value {
     let mut defaults = Value::Table(defaults());
     if let Some(Value::Table(node)) = defaults.get_mut("node") {
-        // `node.id` has no default, so its type must be given here.
-        node.insert("id".to_owned(), Value::Integer(1));
+        // These keys have no default, so their type must be given here.
+        node.extend(["id", "seat"].map(|key| (key.to_owned(), Value::Integer(1))));
     }
     let default = parts.iter().try_fold(&defaults, |table, key| table.get(*key));
     let converted = match default {

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
+use quorate_raft::seat::SEAT_MAX;
+
 use super::{Config, Endpoint, Size};
 use crate::compat;
 
@@ -85,6 +87,15 @@ fn node(config: &Config, check: &mut Check) {
             format!("node.id is {id}, but the token in cluster.join is for node {}", token.node);
         check.fail(&["node.id", "cluster.join"], message, "remove node.id; the token has the id");
     }
+    if let Some(seat) = config.node.seat {
+        check.within("node.seat", seat, 1, SEAT_MAX);
+        if config.node_id().is_some() {
+            let other = if config.node.id.is_some() { "node.id" } else { "cluster.join" };
+            let message = format!("node.seat and {other} are both set");
+            let hint = "keep only node.seat; the node gets its id from the nodes in cluster.peers";
+            check.fail(&[other, "node.seat"], message, hint);
+        }
+    }
     if let Some(name) = &config.node.name {
         check.length("node.name", name, 255);
     }
@@ -135,7 +146,7 @@ fn listen(config: &Config, check: &mut Check) {
 }
 
 fn advertised(config: &Config, check: &mut Check) {
-    let id = config.node_id().unwrap_or(1);
+    let id = config.first_id();
     let told = [
         ("listen.advertise-raft", "listen.raft", config.raft_endpoint(id).0),
         ("listen.advertise-client", "listen.client", config.client_endpoint().0),
@@ -154,14 +165,14 @@ fn cluster(config: &Config, check: &mut Check) {
     let cluster = &config.cluster;
     check.length("cluster.name", &cluster.name, 64);
     let peers = &cluster.peers.0;
-    let id = config.node_id().unwrap_or(1);
+    let id = config.first_id();
     if config.cluster.join.is_some() || config.has_data() {
         // The node knows its members from the token, or from its data.
     } else if peers.is_empty() {
         let message = "cluster.peers is empty".to_owned();
         let hint = "name every founding node, this one included: 1 = \"tcp://127.0.0.1:7401\"";
         check.fail(&["cluster.peers"], message, hint);
-    } else if id != 0 && !peers.contains_key(&id) {
+    } else if id != 0 && config.node.seat.is_none() && !peers.contains_key(&id) {
         let known = peers.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");
         let message = format!("node.id is {id}, but cluster.peers names only {known}");
         let hint = "name every founding node, this one included";

@@ -33,7 +33,27 @@ fn folder(authority: &Authority) -> tempfile::TempDir {
 }
 
 async fn start(folder: &Path) -> Result<NodeIdentity, IdentityError> {
-    NodeIdentity::start(folder, 2, &Driver::node().unwrap()).await
+    NodeIdentity::start(folder, 2, None, &Driver::node().unwrap()).await
+}
+
+#[tokio::test]
+async fn node_finds_the_certificate_of_its_seat() {
+    let (authority, driver) = (Authority::new(), Driver::node().unwrap());
+    let folder = folder(&authority);
+    let start =
+        async |seat| NodeIdentity::start(folder.path(), 1000 + seat, Some(seat), &driver).await;
+    // The certificate of node 2 would not be valid for its successor.
+    let error = start(2).await.unwrap_err();
+    assert_eq!(error.problem, "this is seat 2, but the certificate is for node, node-2");
+    write_certificate(folder.path(), &authority.issue(&["node", "seat-2"]));
+    let shared = authority.issue(&["node", "seat-3"]);
+    write(folder.path(), "seat-3.crt", &shared.certificate);
+    write(folder.path(), "seat-3.key", &shared.key);
+    for seat in [2, 3] {
+        let names = start(seat).await.unwrap().tls.borrow().names();
+        assert_eq!(named_seat(&names), Some(seat));
+    }
+    assert!(start(4).await.is_err());
 }
 
 #[tokio::test]

@@ -146,7 +146,12 @@ impl Survivor {
 ///
 /// # Errors
 /// [`ForkError::NotEmpty`], or any I/O error.
-pub fn begin_restore(disk: &dyn Disk) -> Result<(), ForkError> {
+pub async fn begin_restore(disk: &Arc<dyn Disk>, driver: &Driver) -> Result<(), ForkError> {
+    // A node may have waited here. Files that cannot be read stay, and are refused below.
+    if !disk.exists(RESTORING_FILE)? {
+        let _ = data_dir::remove_unused(driver, disk).await;
+    }
+    let disk = &**disk;
     // A refused start may leave the reserve. The marker is written under a temporary name first.
     let is_no_data = |name: &String| name == reserve::FILE || name.starts_with(RESTORING_FILE);
     if !disk.list()?.iter().all(is_no_data) && !disk.exists(RESTORING_FILE)? {
@@ -180,7 +185,7 @@ pub async fn restore_with(
     snapshot: impl SnapshotSource,
     keeps_access: &(dyn Fn(&AccessList) -> bool + Sync),
 ) -> Result<RestoredSnapshot, ForkError> {
-    begin_restore(&*disk)?;
+    begin_restore(&disk, driver).await?;
     let restored = restore_files(&disk, driver, node, snapshot, keeps_access).await;
     if restored.is_ok() {
         disk.remove(RESTORING_FILE)?

@@ -31,7 +31,7 @@ pub fn check_config(config: &Config, driver: &Driver) -> Result<Vec<String>, Sta
     }
     if let Some(directory) = &config.security.identity {
         let node = config.node_id().or_else(|| forms_cluster.then_some(1));
-        identity::check(directory, node, driver.wall_us())?;
+        identity::check(directory, node, config.node.seat, driver.wall_us())?;
     }
     check_user_keys(config)?;
     Ok(warnings(config, forms_cluster))
@@ -116,9 +116,9 @@ fn is_origin(text: &str) -> bool {
 
 fn warnings(config: &Config, forms_cluster: bool) -> Vec<String> {
     let (listen, mut warnings) = (&config.listen, ineffective_settings(config));
-    if forms_cluster && !config.cluster.form {
-        let text = "the node cannot start on this host: it has no data and no cluster.join, and \
-                    cluster.form is false";
+    if forms_cluster && !config.cluster.form && config.node.seat.is_none() {
+        let text = "on this host, the node waits for `quorate cluster form`: it has no data and no \
+                    cluster.join, and cluster.form is false";
         warnings.push(text.to_owned());
     }
     let addresses = [

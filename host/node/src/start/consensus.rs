@@ -15,7 +15,7 @@ use quorate_storage::skips::Skips;
 
 use super::error::StartError;
 use super::log_replay::replay;
-use super::{join, stale_data_check};
+use super::{join, seat, stale_data_check};
 use crate::context::NodeContext;
 use crate::data_dir;
 use crate::modules::{Loader, ModuleObserver};
@@ -49,26 +49,27 @@ pub(crate) async fn open_files(
     let disk_budget = reserve.look(Needs::default())?;
     let skips = Skips::open(&**disk)?;
     data_dir::check_markers(&**disk)?;
-    let expected = match &settings.join {
-        Some(token) if !disk.exists(data_dir::LOG_FILE)? => {
+    let admitted = seat::admitted(&**disk)?.filter(|identity| identity.node == settings.node);
+    if admitted.is_some() || settings.join.is_some() {
+        data_dir::remove_unused(driver, disk).await?;
+    }
+    let is_new = !disk.exists(data_dir::LOG_FILE)?;
+    let expected = match (&settings.join, admitted) {
+        (Some(token), _) if is_new => {
             let member = settings.member.clone();
             ExpectedIdentity::Identity(
                 join::join(driver, &**disk, &**transport, token, member).await?,
             )
         }
-        None if !settings.may_form && !disk.exists(data_dir::LOG_FILE)? => {
-            return Err(StartError::NoData);
-        }
+        (None, Some(identity)) if is_new => ExpectedIdentity::Identity(identity),
         _ => ExpectedIdentity::Node { node: settings.node, new_incarnation: driver.random() },
     };
     let (log, state) = data_dir::open(driver, disk, &expected, &settings.tuning, metrics).await?;
     state.set_disk_budget(disk_budget);
     join::forget_incarnation(&**disk)?;
-    let identity = log.identity();
-    if identity.cluster == [0; 16] {
-        if !settings.may_form {
-            return Err(StartError::NoData);
-        }
+    seat::forget_admission(&**disk)?;
+    // A node in a seat needs the first module only if it turns out to be a founder.
+    if log.identity().cluster == [0; 16] && settings.seat.is_none() {
         genesis.check()?;
     }
     apply_status.restart_from(&state).map_err(StartError::Replay)?;

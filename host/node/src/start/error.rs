@@ -83,22 +83,23 @@ pub enum StartError {
     /// The cluster goes on without this node.
     #[error(
         "this node was removed from the cluster. To use the host again, start it with an empty data \
-         directory and a token of `quorate cluster token`"
+         directory and a token of `quorate cluster token`. A node in a seat needs \
+         `quorate cluster seat open` in place of the token"
     )]
     Removed,
     /// A member has begun a new cluster with its data.
     #[error(
         "`quorate repair quorum` has made node {node} the first node of another cluster, which replaces \
          this one. To add this host to it, start it with an empty data directory and a token of \
-         `quorate cluster token`. If the repair was a mistake, stop node {node} and start this node again"
+         `quorate cluster token`, or open its seat. If the repair was a mistake, stop node {node} and start \
+         this node again"
     )]
     Superseded { node: NodeId },
-    /// The data directory is empty, and the node may not form a cluster.
     #[error(
-        "the data directory has no data, and cluster.form is false. Put the data directory back, restore \
-         a snapshot, or start this node with a token of `quorate cluster token --replaces`"
+        "node.seat is {seat}, but the data directory is that of node {node}. Correct node.seat, or put \
+         the data directory of this seat back"
     )]
-    NoData,
+    OtherSeat { node: NodeId, seat: u64 },
     /// An earlier process has left a marker that this data directory must not be used.
     #[error("{0}")]
     Marked(&'static str),
@@ -123,7 +124,7 @@ impl StartError {
             | Self::RunsElsewhere { .. }
             | Self::NotInvited { .. }
             | Self::Superseded { .. }
-            | Self::NoData
+            | Self::OtherSeat { .. }
             | Self::Marked(_)
             | Self::Removed => true,
             Self::Log(error) => matches!(

@@ -12,6 +12,7 @@ use quorate_storage::file_disk::FileDisk;
 use super::error::StartError;
 use super::genesis::genesis;
 use super::memory_budget;
+use super::seat::id_in_seat;
 use crate::config::Config;
 use crate::data_dir;
 use crate::identity::NodeIdentity;
@@ -43,20 +44,22 @@ impl NodeResources {
         }
         let genesis = Arc::new(genesis(config, &engine));
         let data_dir = config.node.data_dir.clone();
-        if !config.has_data() && config.cluster.join.is_none() {
+        if !config.has_data() && config.cluster.join.is_none() && config.node.seat.is_none() {
             // Do not create a data directory if its first module cannot be used.
             genesis.check()?;
         }
         let disk = driver.blocking(move || FileDisk::open(data_dir)).await;
         let disk = disk.map_err(|error| StartError::DataDir { reason: error.to_string() })?;
-        let node = match config.node_id() {
-            Some(node) => node,
-            None => data_dir::node_id(&disk)?.unwrap_or(1),
+        let seat = config.node.seat;
+        let node = match (config.node_id(), seat) {
+            (Some(node), _) => node,
+            (None, Some(seat)) => id_in_seat(&disk, seat)?,
+            (None, None) => data_dir::node_id(&disk)?.unwrap_or(1),
         };
         let BuildInfo { version, commit, .. } = BuildInfo::current();
         tracing::info!(commit, data_dir = %disk.path().display(), "Quorate {version} starts as node {node}");
         let identity = match &config.security.identity {
-            Some(directory) => Some(NodeIdentity::start(directory, node, driver).await?),
+            Some(directory) => Some(NodeIdentity::start(directory, node, seat, driver).await?),
             None => None,
         };
         let identity =

@@ -5,6 +5,11 @@
 //!
 //! A node that is alone in its configuration has nobody to ask. Its cluster may have grown since, and the
 //! node may have lost its data. So it first listens for calls of such a cluster, and stops at any later one.
+//!
+//! With `cluster.form = false`, the nodes ask only for `quorate cluster form`. A node in a seat first looks for a
+//! cluster that exists.
+
+mod seat;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,11 +18,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::state::Fault;
-use quorate_raft::network::peer_client::introduce;
+use quorate_gateway::genesis::Genesis;
+use quorate_raft::network::peer_client::{ask_to_form, introduce, introduce_to_form};
 use quorate_raft::rpc::Introduction;
 use quorate_raft::types::{Member, NodeId};
+use quorate_runtime::drive::Instant;
 use quorate_storage::marker_file;
+use tokio::sync::watch;
 
+use self::seat::Search;
 use crate::context::NodeContext;
 use crate::data_dir::{SECOND_CLUSTER, SECOND_CLUSTER_FILE};
 
@@ -27,47 +36,79 @@ const ROUND_PAUSE: Duration = Duration::from_millis(200);
 const LISTENING_MARGIN: Duration = Duration::from_millis(500);
 /// The log says once in so many rounds why there is no cluster.
 const ROUNDS_PER_LOG_LINE: u32 = 25;
+/// Pause of a node that waits for its seat, or for an operator.
+const WAITING_PAUSE: Duration = Duration::from_secs(1);
 
-pub(crate) struct Formation {
-    pub(crate) node: NodeContext,
+const AWAITS_COMMAND: &str = "it has no data, and cluster.form is false. `quorate cluster form` starts a new, \
+    empty cluster. If there was a cluster, see docs/recovery.md";
+
+/// Brings a node without data into a cluster. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Formation {
+    node: NodeContext,
+    genesis: Arc<Genesis>,
     /// Hash of this node's table `[genesis]`. It must be the same on all nodes.
-    pub(crate) genesis: [u8; 32],
+    pub(crate) genesis_hash: [u8; 32],
+    /// A node without peers forms no cluster before this time.
+    listens_until: Instant,
+    is_admitted: Arc<watch::Sender<bool>>,
+}
+
+/// The reason why a node tries to form a cluster.
+#[derive(Debug, Clone, Copy)]
+enum Cause {
+    Configuration,
+    Command,
 }
 
 /// The reason why the cluster is not formed yet.
 #[derive(Debug, PartialEq, Eq)]
-enum Obstacle {
+pub enum Obstacle {
     /// May disappear by itself.
     Waiting(String),
     /// The configuration of a node must be corrected.
     Configuration(String),
+    /// A node belongs to a cluster.
+    Cluster(String),
+    /// The node with the lowest id has not confirmed the command.
+    Unconfirmed(String),
 }
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Waiting(reason) | Self::Configuration(reason) => f.write_str(reason),
+            Self::Waiting(reason)
+            | Self::Configuration(reason)
+            | Self::Cluster(reason)
+            | Self::Unconfirmed(reason) => f.write_str(reason),
         }
     }
 }
 
 impl Formation {
+    pub(crate) fn new(node: NodeContext, genesis: Arc<Genesis>) -> Self {
+        // A cluster calls all its members within one election timeout, with or without a leader.
+        let listens_until =
+            node.driver.now() + node.settings.timing.election_max + LISTENING_MARGIN;
+        let genesis_hash = genesis.hash();
+        Self { node, genesis, genesis_hash, listens_until, is_admitted: Arc::default() }
+    }
+
     pub(crate) async fn run(self) {
         let NodeContext { settings, driver, local_node, other_cluster, .. } = &self.node;
-        if settings.peers.len() > 1 || local_node.cluster() != [0; 16] {
+        if !self.is_alone() || local_node.cluster() != [0; 16] {
             return self.form().await;
         }
-        // A cluster calls all its members within one election timeout, with or without a leader.
-        let listens_until = driver.now() + settings.timing.election_max + LISTENING_MARGIN;
-        let mut has_formed = false;
+        self.explain((!settings.may_form).then(|| AWAITS_COMMAND.to_owned()));
         // Once others have joined, this cluster is no accident.
         while self.node.consensus.members().len() <= 1 {
+            let has_formed = local_node.cluster() != [0; 16];
             if other_cluster.ever().is_some() {
                 return self.give_up(has_formed).await;
             }
-            if !has_formed && driver.now() >= listens_until {
+            // A command may have been interrupted after it saved the id of the cluster.
+            if has_formed || settings.may_form && driver.now() >= self.listens_until {
                 self.form().await;
-                has_formed = true;
             }
             driver.sleep(ROUND_PAUSE).await;
         }
@@ -85,13 +126,34 @@ impl Formation {
         self.node.failure.set(Fault::for_operator(SECOND_CLUSTER));
     }
 
-    /// Returns when this node belongs to a cluster.
+    /// Returns when this node belongs to a cluster, or has got another id.
     async fn form(&self) {
+        let NodeContext { settings, local_node, driver, .. } = &self.node;
         let mut rounds = 0;
         let mut last = None;
         while !self.is_formed().await {
-            let Err(obstacle) = self.round().await else {
-                return;
+            let has_cluster = local_node.cluster() != [0; 16];
+            let mut errors = Vec::new();
+            if let Some(seat) = settings.seat.filter(|_| !has_cluster) {
+                match seat::search(&self.node, seat).await {
+                    Search::Admitted => {
+                        self.is_admitted.send_replace(true);
+                        return;
+                    }
+                    Search::Waiting(reason) => {
+                        self.wait(format!("it waits for seat {seat}: {reason}")).await;
+                        continue;
+                    }
+                    Search::NoCluster(found) => errors = found,
+                }
+            }
+            if !settings.may_form && !has_cluster {
+                errors.push(AWAITS_COMMAND.to_owned());
+                self.wait(errors.join("; ")).await;
+                continue;
+            }
+            let Err(obstacle) = self.round(Cause::Configuration).await else {
+                break;
             };
             rounds += 1;
             let is_new =
@@ -100,8 +162,67 @@ impl Formation {
                 tracing::warn!("the cluster is not formed yet: {obstacle}");
             }
             last = Some(obstacle);
-            self.node.driver.sleep(ROUND_PAUSE).await;
+            self.explain(None);
+            driver.sleep(ROUND_PAUSE).await;
         }
+        self.explain(None);
+    }
+
+    /// Shows a reason in the health of this node, and so in its log and status.
+    fn explain(&self, reason: Option<String>) {
+        *self.node.health_signs.obstacle.lock() = reason;
+    }
+
+    async fn wait(&self, reason: String) {
+        self.explain(Some(reason));
+        self.node.driver.sleep(WAITING_PAUSE).await;
+    }
+
+    /// Waits until the leader has given this node another id. The node must then stop and start again.
+    /// Cancel-safe.
+    pub async fn admitted(&self) {
+        // The sender cannot be gone: `self` owns it.
+        let _ = self.is_admitted.subscribe().wait_for(|is_admitted| *is_admitted).await;
+    }
+
+    /// Makes one attempt to form the cluster, for `quorate cluster form`. No permission outlasts it. Returns
+    /// false if this node belongs to a cluster already.
+    ///
+    /// # Errors
+    /// The reason why there is no cluster.
+    pub async fn command(&self) -> Result<bool, Obstacle> {
+        let NodeContext { settings, local_node, transport, driver, .. } = &self.node;
+        if local_node.cluster() != [0; 16] {
+            return Ok(false);
+        }
+        let Some((first, address)) = settings.peers.first_key_value().filter(|_| !self.is_first())
+        else {
+            return self.obey().await.map(|()| true);
+        };
+        self.founders(Cause::Command).await?;
+        let formed = ask_to_form(local_node, &**transport, *first, address).await;
+        formed.map_err(|error| Obstacle::Unconfirmed(format!("node {first}: {error}")))?;
+        // A repeated command must find this node in the cluster.
+        let deadline = driver.now() + settings.timing.election_max;
+        while local_node.cluster() == [0; 16] && driver.now() < deadline {
+            driver.sleep(ROUND_PAUSE / 10).await;
+        }
+        Ok(true)
+    }
+
+    /// Does the part of the node with the lowest id in [`Formation::command`].
+    pub(crate) async fn obey(&self) -> Result<(), Obstacle> {
+        let driver = &self.node.driver;
+        if self.is_alone() {
+            driver.sleep(self.listens_until.saturating_duration_since(driver.now())).await;
+        }
+        if self.is_formed().await { Ok(()) } else { self.round(Cause::Command).await }
+    }
+
+    /// Returns true if this node has nobody to ask.
+    fn is_alone(&self) -> bool {
+        let settings = &self.node.settings;
+        settings.peers.len() <= 1 && (settings.seat.is_none() || self.is_first())
     }
 
     /// Returns true if this node belongs to a cluster. The first node may have stopped after it had
@@ -122,34 +243,54 @@ impl Formation {
         cluster != [0; 16] && cluster != self.node.local_node.name().incarnation
     }
 
-    /// Asks all nodes once. Forms the cluster if they agree and this node is the first one.
-    async fn round(&self) -> Result<(), Obstacle> {
-        let NodeContext { settings, local_node, transport, .. } = &self.node;
+    /// Asks all nodes once. Returns them if they agree, and none belongs to a cluster.
+    async fn founders(&self, cause: Cause) -> Result<BTreeMap<NodeId, Member>, Obstacle> {
+        let NodeContext { settings, local_node, transport, other_cluster, driver, .. } = &self.node;
         let incarnation = local_node.name().incarnation;
         if self.is_other_cluster(local_node.cluster()) {
             let reason = "this node has joined another cluster, and waits for its leader";
-            return Err(Obstacle::Waiting(reason.to_owned()));
+            return Err(Obstacle::Cluster(reason.to_owned()));
         }
         let mut members = BTreeMap::new();
         members.insert(self.node.id(), Member { incarnation, ..settings.member.clone() });
         for (peer, address) in settings.peers.iter().filter(|(peer, _)| **peer != self.node.id()) {
-            let answer = introduce(local_node, &**transport, *peer, address).await;
+            let answer = match cause {
+                Cause::Configuration => introduce(local_node, &**transport, *peer, address).await,
+                Cause::Command => introduce_to_form(local_node, &**transport, *peer, address).await,
+            };
             let answer =
                 answer.map_err(|error| Obstacle::Waiting(format!("node {peer}: {error}")))?;
             if self.is_other_cluster(answer.cluster) {
                 // This node may join that cluster in a moment.
-                let reason = format!(
-                    "node {peer} belongs to a cluster. If this node was a member, its data is missing: \
-                     put the data directory back, or replace the node"
-                );
-                return Err(Obstacle::Waiting(reason));
+                let advice = match settings.seat {
+                    Some(_) => "This node asks it for its seat",
+                    None => {
+                        "If this node was a member, its data is missing: put the data directory back, or \
+                         replace the node"
+                    }
+                };
+                let reason = format!("node {} belongs to a cluster. {advice}", answer.name.node);
+                return Err(Obstacle::Cluster(reason));
             }
             let member = self.check(*peer, address, answer);
             members.insert(*peer, member.map_err(Obstacle::Configuration)?);
         }
-        if let Some(sighting) = self.node.other_cluster.ever() {
+        let sighting = match cause {
+            Cause::Configuration => other_cluster.ever(),
+            Cause::Command => other_cluster.recent(driver.now()),
+        };
+        if let Some(sighting) = sighting {
             return Err(Obstacle::Configuration(sighting.to_string()));
         }
+        self.genesis.check().map_err(|unusable| Obstacle::Configuration(unusable.to_string()))?;
+        Ok(members)
+    }
+
+    /// Forms the cluster if all nodes agree, and this node is the first one.
+    async fn round(&self, cause: Cause) -> Result<(), Obstacle> {
+        let members = self.founders(cause).await?;
+        let local_node = &self.node.local_node;
+        let incarnation = local_node.name().incarnation;
         if !self.is_first() {
             let reason = "waiting for the node with the lowest id";
             return Err(Obstacle::Waiting(reason.to_owned()));
@@ -175,7 +316,7 @@ impl Formation {
         if answer.cluster_name != self.node.settings.cluster_name {
             return Err(format!("cluster.name is {:?} on node {peer}", answer.cluster_name));
         }
-        if answer.genesis != self.genesis {
+        if answer.genesis != self.genesis_hash {
             return Err(format!("the table [genesis] is different on node {peer}"));
         }
         check_peers(&self.node.settings.peers, peer, &answer.peers)?;

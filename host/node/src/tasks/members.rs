@@ -6,6 +6,7 @@
 mod invited;
 mod next_step;
 mod notes;
+pub(crate) mod seats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,6 +32,8 @@ use next_step::{Seen, Step, next_step};
 
 /// Pause between two steps.
 const PAUSE: Duration = Duration::from_millis(500);
+/// Time in which an invited node must join, or a node must take an open seat.
+pub(crate) const INVITATION_TIME: Duration = Duration::from_secs(3600);
 
 /// Changes the members of the cluster while this node leads. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -40,6 +43,7 @@ pub struct Members {
     pub(crate) acknowledged: Acknowledged,
     /// The entry that this leader had committed before the last pause.
     pub(crate) committed_earlier: Arc<Mutex<Option<u64>>>,
+    pub(crate) watched: seats::Watched,
     /// True while an operator does not want this node to lead.
     pub(crate) is_drained: Arc<watch::Sender<bool>>,
 }
@@ -50,6 +54,7 @@ impl Members {
             let status = self.node.consensus.status();
             self.node.driver.sleep(PAUSE).await;
             *self.committed_earlier() = status.committed_index.filter(|_| status.has_committed);
+            self.watched.update(&self.node);
             if self.node.consensus.leadership().is_leader
                 && let Err(fault) = self.take_step().await
             {

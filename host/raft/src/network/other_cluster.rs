@@ -23,8 +23,8 @@ pub enum Sighting {
     Called { node: NodeId },
     /// A cluster has a member at the address of this node, which belongs to no cluster.
     #[error(
-        "the data of this node is missing: node {node} calls it as a member of a running cluster. Put the \
-         data directory back, or replace the node"
+        "the data of this node is missing: node {node} calls it as a member of a running cluster. Unless \
+         this node has a seat, put the data directory back, or replace the node"
     )]
     CalledWithoutData { node: NodeId },
     /// A node of the other cluster has the address of a member of this one.

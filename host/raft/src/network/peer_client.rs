@@ -23,8 +23,8 @@ use super::super::local_node::LocalNode;
 use super::super::machine::SnapshotData;
 use super::super::machine::consistency_checks::Digest;
 use super::super::rpc::{
-    self, Envelope, JoinAnswer, JoinRequest, Kind, NodeName, SnapshotAnswer, SnapshotBegin,
-    SnapshotChunk,
+    self, Envelope, JoinAnswer, JoinRequest, Kind, NodeName, SeatAnswer, SeatRequest,
+    SnapshotAnswer, SnapshotBegin, SnapshotChunk,
 };
 use super::super::types::{LogId, Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::{Acknowledged, DurableLogEnd};
@@ -499,12 +499,65 @@ pub async fn introduce(
     node: NodeId,
     address: &str,
 ) -> Result<rpc::Introduction, String> {
-    let member = Member { raft: address.to_owned(), ..Member::default() };
-    let to = NodeName { node, incarnation: [0; 16] };
-    let frame = Envelope { to, ..local_node.envelope(to, Kind::Introduce) }.encode(&[]);
-    let answer = transport.link(node, &member).call(Lane::Control, frame).await;
-    let answer = answer.map_err(|error| error.to_string())?;
+    let answer = call_at(local_node, transport, (node, address), Kind::Introduce, &[]).await?;
     rpc::Introduction::decode(&answer).map_err(|error| error.to_string())
+}
+
+/// Like [`introduce`], for `quorate cluster form`.
+///
+/// # Errors
+/// If there is no valid answer.
+pub async fn introduce_to_form(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    node: NodeId,
+    address: &str,
+) -> Result<rpc::Introduction, String> {
+    let answer =
+        call_at(local_node, transport, (node, address), Kind::IntroduceToForm, &[]).await?;
+    rpc::Introduction::decode(&answer).map_err(|error| error.to_string())
+}
+
+/// Asks the node with the lowest id to form the cluster.
+///
+/// # Errors
+/// If the node refuses, or does not answer.
+pub async fn ask_to_form(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    node: NodeId,
+    address: &str,
+) -> Result<(), String> {
+    call_at(local_node, transport, (node, address), Kind::Form, &[]).await.map(drop)
+}
+
+/// Asks the node at `address` to admit this node to its seat.
+///
+/// # Errors
+/// If there is no valid answer.
+pub async fn ask_for_seat(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    address: &str,
+    request: &SeatRequest,
+) -> Result<SeatAnswer, String> {
+    let body = request.encode();
+    let answer = call_at(local_node, transport, (0, address), Kind::TakeSeat, &body).await?;
+    SeatAnswer::decode(&answer).map_err(|error| error.to_string())
+}
+
+/// Calls a node whose data directory is unknown. With the id 0, any node may answer.
+async fn call_at(
+    local_node: &LocalNode,
+    transport: &dyn Transport,
+    (node, address): (NodeId, &str),
+    kind: Kind,
+    body: &[u8],
+) -> Result<Bytes, String> {
+    let member = Member { raft: address.to_owned(), ..Member::default() };
+    let frame = local_node.envelope(NodeName { node, incarnation: [0; 16] }, kind).encode(body);
+    let answer = transport.link(node, &member).call(Lane::Control, frame).await;
+    answer.map_err(|error| error.to_string())
 }
 
 /// Asks a member for its digest in the consistency check at `index`.

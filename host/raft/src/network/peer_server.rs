@@ -25,8 +25,8 @@ use super::super::handle::{Consensus, PeerReport};
 use super::super::local_node::LocalNode;
 use super::super::machine::{ApplyStatus, SnapshotData, received_meta};
 use super::super::rpc::{
-    self, Envelope, Introduction, JoinAnswer, JoinRequest, Kind, Readiness, SnapshotAnswer,
-    SnapshotBegin, SnapshotChunk,
+    self, Envelope, Introduction, JoinAnswer, JoinRequest, Kind, Readiness, SeatAnswer,
+    SeatRequest, SnapshotAnswer, SnapshotBegin, SnapshotChunk,
 };
 use super::super::timing::Timing;
 use super::super::types::{Member, Snapshot, Vote};
@@ -43,6 +43,12 @@ pub type ModuleReadiness = Arc<dyn Fn(ModuleHash) -> Readiness + Send + Sync>;
 pub type AddMember =
     Arc<dyn Fn(JoinRequest) -> BoxFuture<'static, Result<JoinAnswer, String>> + Send + Sync>;
 
+/// Answers a node that wants to take its seat.
+pub type TakeSeat = Arc<dyn Fn(SeatRequest) -> BoxFuture<'static, SeatAnswer> + Send + Sync>;
+
+/// Forms the cluster, as an operator has commanded. The error is the obstacle.
+pub type Form = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
 /// The parts of the node that the service needs.
 #[derive(Clone)]
 pub struct PeerServiceDeps {
@@ -58,6 +64,10 @@ pub struct PeerServiceDeps {
     pub modules: Arc<dyn Modules>,
     pub module_readiness: ModuleReadiness,
     pub add_member: AddMember,
+    pub take_seat: TakeSeat,
+    pub form: Form,
+    /// False if this node becomes a founder only by `quorate cluster form`.
+    pub may_form: bool,
     /// True while an operator does not want this node to lead.
     pub is_drained: watch::Receiver<bool>,
     pub timing: Timing,
@@ -229,8 +239,13 @@ impl PeerService {
     async fn answer(&self, caller: Caller, frame: Bytes) -> Result<Bytes, Refused> {
         let (envelope, body) = Envelope::decode(&frame).map_err(refused)?;
         caller.check(envelope.from.node)?;
-        if envelope.kind == Kind::Introduce {
+        if matches!(envelope.kind, Kind::Introduce | Kind::IntroduceToForm) {
             let cluster = self.deps.local_node.cluster();
+            // The caller needs this answer to form a cluster with this node.
+            let is_forming = cluster == [0; 16] && envelope.cluster == [0; 16];
+            if is_forming && envelope.kind == Kind::Introduce && !self.deps.may_form {
+                return Err(refused("this node waits for `quorate cluster form`"));
+            }
             return Ok(Introduction {
                 cluster,
                 held: self.deps.acknowledged.by(envelope.from),
@@ -243,6 +258,16 @@ impl PeerService {
             let request = JoinRequest::decode(envelope.from.node, body).map_err(refused)?;
             let answer = (self.deps.add_member)(request).await.map_err(refused)?;
             return Ok(answer.encode());
+        }
+        if envelope.kind == Kind::TakeSeat {
+            if matches!(caller, Caller::Node { .. }) {
+                return Err(refused("the certificate is that of one node, and not of a seat"));
+            }
+            let request = SeatRequest::decode(envelope.from.node, body).map_err(refused)?;
+            return Ok((self.deps.take_seat)(request).await.encode());
+        }
+        if envelope.kind == Kind::Form {
+            return (self.deps.form)().await.map(|()| Bytes::new()).map_err(refused);
         }
         self.admit(&envelope).await?;
         self.count_received(&envelope, frame.len());
@@ -317,9 +342,12 @@ impl PeerService {
                 self.deps.announced.heard(envelope.from.node, member, self.deps.driver.now());
                 Ok(Bytes::new())
             }
-            Kind::AppendStream | Kind::Introduce | Kind::Join => {
-                Err(refused("this is not a single call"))
-            }
+            Kind::AppendStream
+            | Kind::Introduce
+            | Kind::IntroduceToForm
+            | Kind::Join
+            | Kind::TakeSeat
+            | Kind::Form => Err(refused("this is not a single call")),
         }
     }
 

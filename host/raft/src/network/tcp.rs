@@ -174,11 +174,10 @@ impl TcpTransport {
         let tls = self.tls.as_ref().map(|tls| tls.borrow().clone());
         let mut connection = match tls {
             Some(tls) => {
-                let name = match target.node {
-                    0 => tls::ANY_NODE.to_owned(),
-                    node => tls::node_name(node),
-                };
-                let stream = tls.connect(&name, socket).await.map_err(unreachable)?;
+                let stream = tls.connect(tls::ANY_NODE, socket).await.map_err(unreachable)?;
+                if target.node != 0 {
+                    tls::check_peer(stream.get_ref().1, target.node).map_err(unreachable)?;
+                }
                 let (reader, writer) = tokio::io::split(stream);
                 Connection::new(reader, writer)
             }
@@ -525,11 +524,13 @@ async fn admit(
         return Ok((Box::new(reader), Box::new(writer), Caller::Unproven));
     };
     let (stream, names) = tls.accept(socket).await?;
-    let node = tls::named_node(&names).ok_or_else(|| {
+    let node = tls::named_node(&names).map(|node| Caller::Node { node, remote });
+    let seat = tls::named_seat(&names).map(|seat| Caller::Seat { seat, remote });
+    let caller = node.or(seat).ok_or_else(|| {
         io::Error::other(format!("the certificate of {names:?} is not for nodes"))
     })?;
     let (reader, writer) = tokio::io::split(stream);
-    Ok((Box::new(reader), Box::new(writer), Caller::Node { node, remote }))
+    Ok((Box::new(reader), Box::new(writer), caller))
 }
 
 async fn serve_calls(

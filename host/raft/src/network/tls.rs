@@ -1,7 +1,7 @@
 //! Mutual TLS between nodes, and between operators and nodes.
 //!
 //! Both sides show a certificate of the cluster's own certificate authority. They check only the
-//! names `node` and `node-2`, so a certificate stays valid if a server moves. The host in the
+//! names `node` and `node-2` or `seat-2`, so a certificate stays valid if a server moves. The host in the
 //! certificate of a node is for clients of the HTTP API.
 
 use std::fmt;
@@ -20,6 +20,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
+use super::super::seat::seat_of;
 use super::super::types::NodeId;
 
 /// The name that every node has.
@@ -37,15 +38,54 @@ pub fn named_node(names: &[String]) -> Option<NodeId> {
     names.iter().find_map(|name| name.strip_prefix(ANY_NODE)?.strip_prefix('-')?.parse().ok())
 }
 
-/// Returns the names for the certificate of a node. `host` is left out if no certificate can have it,
-/// or if it is the name of a node or an operator, whose rights it would give.
+/// Returns the name of a seat in its certificate.
+pub fn seat_name(seat: u64) -> String {
+    format!("seat-{seat}")
+}
+
+/// Returns the seat that a certificate with these names belongs to. In the certificate of a single node, such
+/// a name is only that of its host. The own name comes after those of the hosts.
+pub fn named_seat(names: &[String]) -> Option<u64> {
+    let seat = names.iter().rev().find_map(|name| name.strip_prefix("seat-")?.parse().ok());
+    seat.filter(|_| named_node(names).is_none())
+}
+
+/// Returns true if a certificate with these names is valid for a node.
+pub fn is_for_node(names: &[String], node: NodeId) -> bool {
+    names.contains(&node_name(node)) || named_seat(names) == Some(seat_of(node))
+}
+
+/// Checks that the certificate of the other side is valid for a node.
+pub(super) fn check_peer(connection: &rustls::CommonState, node: NodeId) -> io::Result<()> {
+    let certificate = connection.peer_certificates().and_then(<[_]>::first);
+    let names = certificate.map(names).unwrap_or_default();
+    if is_for_node(&names, node) {
+        return Ok(());
+    }
+    let names = names.join(", ");
+    Err(io::Error::other(format!("invalid peer certificate: it is for {names}, not node {node}")))
+}
+
+/// Returns the names for the certificate of a node.
 pub fn node_names(node: NodeId, host: &str) -> Vec<String> {
-    let host = [host.trim_matches(['[', ']']).to_ascii_lowercase()];
-    let is_reserved = host[0] == ANY_NODE
-        || named_node(&host).is_some()
-        || [".admin", ".viewer"].iter().any(|role| host[0].ends_with(role));
-    let host = host.into_iter().filter(|it| !is_reserved && ServerName::try_from(&**it).is_ok());
-    [ANY_NODE.to_owned()].into_iter().chain(host).chain([node_name(node)]).collect()
+    [ANY_NODE.to_owned()].into_iter().chain(host_name(host)).chain([node_name(node)]).collect()
+}
+
+/// Returns the names for the certificate of a seat.
+pub fn seat_names(seat: u64, hosts: &[String]) -> Vec<String> {
+    let own = seat_name(seat);
+    let hosts = hosts.iter().filter_map(|host| host_name(host)).filter(|host| *host != own);
+    [ANY_NODE.to_owned()].into_iter().chain(hosts).chain([seat_name(seat)]).collect()
+}
+
+/// Returns `None` if no certificate can have this host, or if it is the name of a node or an operator, whose
+/// rights it would give.
+fn host_name(host: &str) -> Option<String> {
+    let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
+    let is_reserved = host == ANY_NODE
+        || named_node(std::slice::from_ref(&host)).is_some()
+        || [".admin", ".viewer"].iter().any(|role| host.ends_with(role));
+    (!is_reserved && ServerName::try_from(&*host).is_ok()).then_some(host)
 }
 
 /// The certificate and key of this process, and the authorities that it trusts. Cheap to clone.

@@ -15,7 +15,7 @@ use super::file::{LogWrite, RecoveredLog};
 use crate::disk::Disk;
 use crate::redb_file::checksum;
 
-pub(super) const END_FILE: &str = "raft.end";
+pub const END_FILE: &str = "raft.end";
 
 #[derive(Debug)]
 pub(super) struct EndMarker {

@@ -8,6 +8,7 @@ use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::rpc::{JoinAnswer, JoinRequest, NodeName};
 
 use super::Members;
+use super::seats::SEAT_KEY;
 
 impl Members {
     /// Answers a node that wants to join. If the answer gets lost, the node can ask again.
@@ -27,7 +28,8 @@ impl Members {
         let plan =
             plan.map_err(|fault| fault.to_string())?.ok_or("the cluster is not ready yet")?;
         let planned = plan.members.get(&request.node);
-        let planned = planned.filter(|planned| request.is_proven(&planned.join_key));
+        let planned =
+            planned.filter(|it| it.join_key != SEAT_KEY && request.is_proven(&it.join_key));
         let Some(planned) = planned else {
             return refuse("the cluster does not know this token, or it has expired");
         };

@@ -2,9 +2,11 @@
 
 use quorate_admin_api::rfc3339;
 use quorate_core::records::PlannedMember;
+use quorate_raft::seat::seat_of;
 use quorate_raft::types::NodeId;
 
 use super::next_step::Seen;
+use super::seats::SEAT_KEY;
 
 impl Seen<'_> {
     /// Returns the state of a planned change, or `None` if the node is as planned.
@@ -12,8 +14,12 @@ impl Seen<'_> {
         let Some(planned) = self.plan.members.get(&node) else {
             return Some("leaves".to_owned());
         };
+        let seat = (planned.join_key == SEAT_KEY).then(|| seat_of(node));
         if !self.members.contains_key(&node) {
             let until = rfc3339(planned.join_until_us);
+            if let Some(seat) = seat {
+                return Some(format!("seat {seat}: open for node {node} until {until}"));
+            }
             return Some(format!("invited, can join until {until}"));
         }
         if let Some(successor) = self.successors(node).last() {
@@ -22,7 +28,21 @@ impl Seen<'_> {
         if self.voters.contains(node) {
             return None;
         }
-        Some(self.note_on_learner(node, planned))
+        Some(match seat {
+            Some(seat) if planned.replaces != 0 => self.note_on_seat(seat, node, planned.replaces),
+            _ => self.note_on_learner(node, planned),
+        })
+    }
+
+    fn note_on_seat(&self, seat: u64, node: NodeId, former: NodeId) -> String {
+        let state = if !self.answering.contains(&node) {
+            "but does not answer"
+        } else if !self.caught_up.contains(&node) {
+            "and is copying the data"
+        } else {
+            "and gets its vote when a majority answers"
+        };
+        format!("seat {seat}: node {node} replaces node {former}, {state}")
     }
 
     fn note_on_learner(&self, node: NodeId, planned: &PlannedMember) -> String {

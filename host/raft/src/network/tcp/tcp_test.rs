@@ -171,6 +171,34 @@ async fn nodes_with_tls_refuse_others() {
     assert!(call(Some(watch::channel(operator).1), 1).await.is_err());
 }
 
+#[tokio::test]
+async fn certificate_of_a_seat_is_valid_only_for_its_ids() {
+    let authority = Authority::new();
+    let certificate = |names: &[&str]| {
+        Some(watch::channel(tls::tls_test::tls(&authority, &authority.issue(names))).1)
+    };
+    let transport = TcpTransport::new(Driver::node().unwrap(), certificate(&["node", "seat-1"]));
+    let cases: [(&[&str], &[NodeId]); 3] = [
+        (&["node", "seat-2"], &[2, 1002]),
+        // The name of a host gives no rights.
+        (&["node", "seat-3", "seat-2"], &[2, 1002]),
+        (&["node", "seat-2", "node-3"], &[3]),
+    ];
+    for (names, valid) in cases {
+        let server = Server::start_with("127.0.0.1:0", certificate(names));
+        let member = Member { raft: server.address.clone(), ..Member::default() };
+        for node in [2, 3, 102, 1002, 1003] {
+            let answer = transport.link(node, &member).call(Lane::Control, "a".into()).await;
+            assert_eq!(answer.is_ok(), valid.contains(&node), "{names:?}, node {node}: {answer:?}");
+        }
+    }
+    let caller = Caller::Seat { seat: 2, remote: ([127, 0, 0, 1], 1).into() };
+    assert_eq!(
+        [2, 3002, 3, 1003].map(|node| caller.check(node).is_ok()),
+        [true, true, false, false]
+    );
+}
+
 #[tokio::test(start_paused = true)]
 async fn long_work_shows_signs_of_life() {
     let (mut near, mut far) = tokio::io::duplex(1 << 10);

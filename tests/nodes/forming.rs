@@ -1,0 +1,129 @@
+//! Nodes with `cluster.form = false`, which form a cluster only by a command.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_node::Obstacle;
+use quorate_node::repair::new_cluster::restore;
+use quorate_raft::types::NodeId;
+use quorate_runtime::drive::Driver;
+use quorate_storage::memory_disk::MemoryDisk;
+
+use crate::forks::save_snapshot;
+use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value};
+
+/// Starts nodes without data, of which `may_form` would form a cluster by themselves.
+async fn start(nodes: &[NodeId], may_form: &'static [NodeId]) -> Cluster {
+    let mut cluster =
+        Cluster::new(move |node, setup| setup.settings.may_form = may_form.contains(&node));
+    for node in nodes {
+        cluster.start_node(*node, MemoryDisk::new()).await;
+    }
+    cluster
+}
+
+async fn form(cluster: &Cluster, node: NodeId) -> Result<bool, Obstacle> {
+    cluster.hosts[&node].group.formation().command().await
+}
+
+async fn assert_no_cluster(cluster: &Cluster) {
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    for (node, host) in &cluster.hosts {
+        assert_eq!(host.group.local_node().cluster(), [0; 16], "node {node}");
+    }
+}
+
+fn alone(setup: &mut NodeSetup) {
+    setup.settings.peers.retain(|node, _| *node == 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn any_one_node_passes_the_command_on_and_a_repeat_changes_nothing() {
+    for asked in [1, 3] {
+        let cluster = start(&[1, 2, 3], &[]).await;
+        assert_no_cluster(&cluster).await;
+        let problem = cluster.hosts[&2].group.health().problem.unwrap();
+        assert!(problem.contains("`quorate cluster form`"), "{problem}");
+        assert_eq!(form(&cluster, asked).await, Ok(true));
+        assert_eq!(form(&cluster, asked).await, Ok(false));
+        cluster.wait_for_members(&[1, 2, 3]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_command_leaves_no_permission() {
+    let mut cluster = start(&[1, 2], &[]).await;
+    for asked in [1, 2] {
+        let refusal = form(&cluster, asked).await.unwrap_err();
+        assert!(matches!(&refusal, Obstacle::Waiting(why) if why.contains("node 3")), "{refusal}");
+    }
+    cluster.start_node(3, MemoryDisk::new()).await;
+    assert_no_cluster(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_waiting_node_keeps_the_others_from_forming() {
+    let cluster = start(&[1, 2, 3], &[1, 2]).await;
+    assert_no_cluster(&cluster).await;
+    assert_eq!(form(&cluster, 2).await, Ok(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_disks_give_no_second_cluster() {
+    let mut cluster = start(&[1, 2, 3], &[]).await;
+    form(&cluster, 1).await.unwrap();
+    cluster.wait_for_members(&[1, 2, 3]).await;
+    cluster.wait_until_equal().await;
+    for node in [1, 2] {
+        cluster.kill_node(node).await;
+        cluster.start_node(node, MemoryDisk::new()).await;
+    }
+    for asked in [1, 2] {
+        assert!(matches!(form(&cluster, asked).await, Err(Obstacle::Cluster(_))));
+    }
+    cluster.kill_node(3).await;
+    cluster.start_node(3, MemoryDisk::new()).await;
+    assert_no_cluster(&cluster).await;
+    assert_eq!(form(&cluster, 2).await, Ok(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn single_node_waits_too_and_listens_for_its_old_cluster() {
+    let mut cluster = start(&[], &[]).await;
+    cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
+    assert_no_cluster(&cluster).await;
+    assert_eq!(form(&cluster, 1).await, Ok(true));
+    cluster.join(None).await;
+    cluster.join(None).await;
+    cluster.wait_for_members(&[1, 2, 3]).await;
+
+    cluster.kill_node(1).await;
+    cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();
+    assert!(form(&cluster, 1).await.is_err());
+    let (fault, _) = cluster.fail_node(1).await;
+    assert!(fault.needs_operator, "{fault}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn directory_in_which_a_node_has_waited_counts_as_empty() {
+    let old = Host::start(MemoryDisk::new()).await;
+    let mut client = old.connect().await;
+    client.create().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    let snapshot = save_snapshot(&old).await;
+
+    let mut cluster = start(&[1, 2], &[]).await;
+    let (first, second) = (cluster.stop_node(1).await, cluster.kill_node(2).await);
+    let driver = Driver::simulation(1001, 0);
+    restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.unwrap();
+    // Now the directory has data.
+    assert!(restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.is_err());
+    cluster.start_node(1, first).await;
+    let token = cluster.invite(None).await;
+    let node = token.node;
+    let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);
+    cluster.try_start_node(node, second, join).await.unwrap();
+    cluster.wait_until_equal().await;
+    let (mut client, _) = cluster.create_session().await;
+    assert_eq!(client.call(1, get("a")).await, value("1"));
+}

@@ -1,0 +1,218 @@
+//! Nodes that lose their data, and take their seat again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use quorate_node::repair::new_cluster::Survivor;
+use quorate_node::{StartError, id_in_seat};
+use quorate_raft::rpc::Kind;
+use quorate_raft::seat::seat_of;
+use quorate_raft::types::NodeId;
+use quorate_runtime::drive::Driver;
+use quorate_storage::disk::Disk as _;
+use quorate_storage::memory_disk::MemoryDisk;
+use tokio::time::{Instant, sleep};
+
+use crate::memory::start::settings;
+use crate::memory::{Cluster, NODES, NodeSetup, done, get, set, value, wait_until};
+
+const LONG: Duration = Duration::from_secs(100);
+
+/// Starts three seats, with a key in their data and node 1 as the leader.
+async fn start() -> Cluster {
+    let cluster = Cluster::start_with(|node, setup| {
+        setup.settings.seat = Some(seat_of(node));
+        setup.settings.member = settings(seat_of(node), NODES).member;
+    })
+    .await;
+    let (mut client, _) = cluster.create_session().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    cluster.make_leader(1).await;
+    cluster
+}
+
+async fn wipe(cluster: &mut Cluster, node: NodeId) {
+    cluster.kill_node(node).await;
+    cluster.start_node(seat_of(node), MemoryDisk::new()).await;
+}
+
+fn is_admitted(cluster: &Cluster, seat: u64) -> bool {
+    cluster.hosts[&seat].group.formation().admitted().now_or_never().is_some()
+}
+
+/// Waits until the node in a seat has got an id, and stops it.
+async fn admission(cluster: &mut Cluster, seat: u64) -> (NodeId, MemoryDisk) {
+    wait_until("the node gets an id", || is_admitted(cluster, seat)).await;
+    let disk = cluster.stop_node(seat).await;
+    (id_in_seat(&disk, seat).unwrap(), disk)
+}
+
+async fn take_seat(cluster: &mut Cluster, seat: u64) -> NodeId {
+    let (node, disk) = admission(cluster, seat).await;
+    cluster.start_node(node, disk).await;
+    node
+}
+
+/// Checks that the node in a seat keeps waiting, and says why.
+async fn assert_waits(cluster: &Cluster, seat: u64, why: &str) {
+    sleep(LONG).await;
+    assert!(!is_admitted(cluster, seat));
+    let problem = cluster.hosts[&seat].group.health().problem.unwrap();
+    assert!(problem.contains(why), "{problem}");
+}
+
+async fn assert_has_data(cluster: &Cluster, node: NodeId) {
+    cluster.make_leader(node).await;
+    let mut client = cluster.connect().await;
+    client.create().await;
+    assert_eq!(client.call(1, get("a")).await, value("1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_seat_in_turn_replaces_itself() {
+    let mut cluster = start().await;
+    let mut voters = [1, 2, 3];
+    for (seat, expected) in [(2, 1002), (1, 2001), (3, 2003), (2, 3002)] {
+        let wiped_at = Instant::now();
+        wipe(&mut cluster, voters[seat - 1]).await;
+        assert_eq!(take_seat(&mut cluster, seat as u64).await, expected);
+        assert!(wiped_at.elapsed() > Duration::from_secs(29));
+        voters[seat - 1] = expected;
+        cluster.wait_for_members(&voters).await;
+    }
+    assert_has_data(&cluster, 3002).await;
+    // An invited node does not get the next id of seat 3.
+    assert_eq!(cluster.invite(None).await.node, 3004);
+}
+
+#[tokio::test(start_paused = true)]
+async fn successor_votes_and_is_ready_only_with_the_data() {
+    let mut cluster = start().await;
+    wipe(&mut cluster, 2).await;
+    let (node, disk) = admission(&mut cluster, 2).await;
+    cluster.network.lose_calls(Some(Kind::AppendStream));
+    cluster.start_node(node, disk).await;
+    sleep(LONG).await;
+    let (leader, successor) = (&cluster.hosts[&1].group, &cluster.hosts[&node].group);
+    assert_eq!(leader.consensus().membership().voters.all(), [1, 2, 3].into());
+    assert!(successor.missing_vote().is_some());
+    let note = leader.members().list().await.unwrap().pop().unwrap().note.unwrap();
+    assert_eq!(note, "seat 2: node 1002 replaces node 2, and is copying the data");
+
+    cluster.network.lose_calls(None);
+    wait_until("the node is ready", || successor.missing_vote().is_none()).await;
+    assert_eq!(successor.consensus().membership().voters.all(), [1, 3, 1002].into());
+    // The leader has called node 2 at this address all the time.
+    assert!(cluster.hosts.values().all(|host| !host.has_failed()));
+    assert!(cluster.hosts.values().all(|host| host.group.other_cluster().is_none()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn seat_of_an_answering_node_is_not_given_away() {
+    let mut cluster = start().await;
+    let original = cluster.hosts.remove(&2).unwrap();
+    let elsewhere = |setup: &mut NodeSetup| setup.settings.member = settings(9, NODES).member;
+    cluster.try_start_node(2, MemoryDisk::new(), elsewhere).await.unwrap();
+    assert_waits(&cluster, 2, "node 2 is replaced when it has been silent for 30 s").await;
+    // A new leader has not heard the node yet.
+    cluster.make_leader(3).await;
+    assert_waits(&cluster, 2, "silent for 30 s").await;
+    assert!(!original.has_failed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn same_directory_gets_the_same_id_unless_it_had_a_log() {
+    let mut cluster = start().await;
+    wipe(&mut cluster, 2).await;
+    let (node, disk) = admission(&mut cluster, 2).await;
+    // This is the directory of a node that has not received the answer.
+    disk.remove("admitted").unwrap();
+    let before_the_log = disk.copy();
+    cluster.make_leader(3).await;
+    cluster.start_node(2, disk).await;
+    assert_eq!([node, take_seat(&mut cluster, 2).await], [1002, 1002]);
+    cluster.wait_for_members(&[1, 3, 1002]).await;
+
+    let disk = cluster.kill_node(1002).await;
+    assert!(matches!(id_in_seat(&disk, 3), Err(StartError::OtherSeat { node: 1002, seat: 3 })));
+    cluster.start_node(2, before_the_log).await;
+    assert_eq!(take_seat(&mut cluster, 2).await, 2002);
+}
+
+#[tokio::test(start_paused = true)]
+async fn successor_that_loses_its_disk_too_passes_its_task_on() {
+    let mut cluster = start().await;
+    wipe(&mut cluster, 2).await;
+    admission(&mut cluster, 2).await;
+    cluster.start_node(2, MemoryDisk::new()).await;
+    assert_eq!(take_seat(&mut cluster, 2).await, 2002);
+    cluster.wait_for_members(&[1, 3, 2002]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_node_stays_out_until_its_seat_is_opened() {
+    let mut cluster = start().await;
+    cluster.remove(3).await.unwrap();
+    let (_, disk) = cluster.fail_node(3).await;
+    let error = cluster.try_start_node(3, disk, |_| ()).await.unwrap_err();
+    assert!(matches!(error, StartError::Removed), "{error}");
+    cluster.start_node(3, MemoryDisk::new()).await;
+    assert_waits(&cluster, 3, "`quorate cluster seat open 3`").await;
+
+    let members = cluster.hosts[&1].group.members().clone();
+    assert_eq!(members.open_seat(2).await.unwrap_err().code(), "seat-taken");
+    assert_eq!(members.open_seat(1000).await.unwrap_err().code(), "invalid-request");
+    for _ in 0..2 {
+        assert_eq!(members.open_seat(3).await.unwrap().node_id, 1003);
+    }
+    take_seat(&mut cluster, 3).await;
+    cluster.wait_for_members(&[1, 2, 1003]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn cluster_grows_by_open_seats() {
+    let mut cluster = start().await;
+    for seat in [4, 5] {
+        cluster.start_node(seat, MemoryDisk::new()).await;
+        assert_waits(&cluster, seat, "the seat is not open").await;
+        cluster.hosts[&1].group.members().open_seat(seat).await.unwrap();
+        let group = &cluster.hosts[&seat].group;
+        // Node 4 is a spare, and needs no vote.
+        wait_until("the node is ready", || group.missing_vote().is_none()).await;
+    }
+    cluster.wait_for_members(&[1, 2, 3, 4, 5]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_lost_disks_wait_for_a_repair() {
+    let mut cluster = start().await;
+    cluster.wait_until_equal().await;
+    wipe(&mut cluster, 1).await;
+    wipe(&mut cluster, 2).await;
+    for seat in [1, 2] {
+        assert_waits(&cluster, seat, "`quorate repair quorum`").await;
+    }
+    let disk = cluster.stop_node(3).await;
+    // Without the last node, the others do not form a cluster either.
+    assert_waits(&cluster, 1, "not part of a cluster").await;
+    let survivor = Survivor::inspect(Arc::new(disk.clone()), Driver::simulation(1003, 0));
+    survivor.await.unwrap().begin_cluster().await.unwrap();
+    cluster.start_node(3, disk).await;
+    for seat in [1, 2] {
+        assert_waits(&cluster, seat, "the seat is not open").await;
+        cluster.hosts[&3].group.members().open_seat(seat).await.unwrap();
+        take_seat(&mut cluster, seat).await;
+    }
+    cluster.wait_for_members(&[3, 1001, 1002]).await;
+    assert_has_data(&cluster, 1001).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_of_another_cluster_name_gets_no_seat() {
+    let mut cluster = start().await;
+    cluster.kill_node(2).await;
+    let other = |setup: &mut NodeSetup| setup.settings.cluster_name = "other".to_owned();
+    cluster.try_start_node(2, MemoryDisk::new(), other).await.unwrap();
+    assert_waits(&cluster, 2, "cluster.name is").await;
+}
