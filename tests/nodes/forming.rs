@@ -10,7 +10,7 @@ use quorate_runtime::drive::Driver;
 use quorate_storage::memory_disk::MemoryDisk;
 
 use crate::forks::save_snapshot;
-use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value};
+use crate::memory::{Cluster, Host, NodeSetup, done, get, set, value, wait_until};
 
 /// Starts nodes without data, of which `may_form` would form a cluster by themselves.
 async fn start(nodes: &[NodeId], may_form: &'static [NodeId]) -> Cluster {
@@ -119,6 +119,8 @@ async fn directory_in_which_a_node_has_waited_counts_as_empty() {
     // Now the directory has data.
     assert!(restore(Arc::new(first.clone()), &driver, 1, snapshot.as_slice()).await.is_err());
     cluster.start_node(1, first).await;
+    let consensus = cluster.hosts[&1].group.consensus();
+    wait_until("the node has an address", || !consensus.members()[&1].raft.is_empty()).await;
     let token = cluster.invite(None).await;
     let node = token.node;
     let join = |setup: &mut NodeSetup| setup.settings.join = Some(token);

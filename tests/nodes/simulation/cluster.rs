@@ -1,5 +1,7 @@
 //! The nodes of a simulation.
 
+mod seats;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -50,8 +52,8 @@ const START_TIME: Duration = Duration::from_secs(10);
 const CHANGE_TIME: Duration = Duration::from_secs(2);
 /// Number of leaders that an operator asks for a change, one after the other.
 const CHANGE_ATTEMPTS: u32 = 10;
-/// No more nodes join after this one, so that a run stays short.
-const LAST_ID: u64 = 7;
+/// Number of founders and invited nodes, so that a run stays short.
+const NODES_MAX: u64 = 7;
 
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
@@ -65,6 +67,9 @@ pub struct Cluster {
     code_cache: SharedCodeCache,
     deployments: Deployments,
     nodes: BTreeMap<u64, Node>,
+    /// Nodes without data that wait for an id, by seat.
+    waiting: BTreeMap<u64, seats::Waiting>,
+    invitations_left: u64,
     begin: tokio::time::Instant,
     /// End of the log of each stopped node.
     log_ends: BTreeMap<u64, u64>,
@@ -82,6 +87,8 @@ struct Node {
     raft: String,
     /// Invitation of a node that did not form the cluster.
     join: Option<JoinToken>,
+    /// Seat of a node that has replaced its former self.
+    seat: Option<u64>,
     /// The node was killed while it joined. The cluster may know it, and refuse it from now on.
     was_killed_joining: bool,
     wall_offset_us: i64,
@@ -96,6 +103,7 @@ impl Node {
             disk: MemoryDisk::new(),
             raft: raft_address(id),
             join,
+            seat: None,
             was_killed_joining: false,
             wall_offset_us: i64::from(random.next_u32()) % WALL_SKEW_US - WALL_SKEW_US / 2,
             drift_ppm: i64::from(random.next_u32()) % (2 * DRIFT_PPM_MAX) - DRIFT_PPM_MAX,
@@ -140,6 +148,8 @@ impl Cluster {
             now_us.saturating_add_signed(ahead.load(Ordering::Relaxed))
         }));
         let cluster = Self {
+            waiting: BTreeMap::new(),
+            invitations_left: NODES_MAX - nodes.len() as u64,
             nodes,
             random,
             network,
@@ -191,6 +201,7 @@ impl Cluster {
 
     /// Starts all nodes that do not run, or have failed.
     pub async fn start_all(&mut self) {
+        self.tend_seats().await;
         for id in self.ids() {
             if self.host(id).is_some_and(Host::has_failed) {
                 self.kill(id).await;
@@ -248,10 +259,19 @@ impl Cluster {
     }
 
     fn settings(&self, id: u64) -> Settings {
+        self.settings_of(id, &self.nodes[&id])
+    }
+
+    fn peers(&self) -> BTreeMap<u64, String> {
+        self.nodes.iter().map(|(id, node)| (*id, node.raft.clone())).collect()
+    }
+
+    fn settings_of(&self, id: u64, node: &Node) -> Settings {
         let mut settings = start::settings(id, 0);
-        settings.peers = self.nodes.iter().map(|(id, node)| (*id, node.raft.clone())).collect();
-        settings.member.raft.clone_from(&settings.peers[&id]);
-        settings.join.clone_from(&self.nodes[&id].join);
+        settings.peers = self.peers();
+        settings.member.raft.clone_from(&node.raft);
+        settings.join.clone_from(&node.join);
+        settings.seat = node.seat;
         settings.log_keep_bytes = 8 << 10;
         settings.gateway.request_retry_interval = Duration::from_secs(2);
         settings.gateway.accepts_test_users = true;
@@ -266,12 +286,22 @@ impl Cluster {
         disk: MemoryDisk,
         time_max: Duration,
     ) -> (Driver, Option<Result<Host, StartError>>) {
+        self.start_with(self.settings(id), self.nodes[&id].wall_offset_us, disk, time_max).await
+    }
+
+    async fn start_with(
+        &mut self,
+        settings: Settings,
+        wall_offset_us: i64,
+        disk: MemoryDisk,
+        time_max: Duration,
+    ) -> (Driver, Option<Result<Host, StartError>>) {
         let elapsed = self.begin.elapsed().as_micros() as u64;
         let driver = Driver::simulation(self.random.next_u64(), WALL_START_US + elapsed);
-        driver.shift_wall_clock(self.nodes[&id].wall_offset_us);
+        driver.shift_wall_clock(wall_offset_us);
         let engine = Engine::new(quorate_engine::Config::default()).expect("an engine");
         let engine = Arc::new(engine.with_cache(self.code_cache.clone()));
-        let (settings, genesis) = (self.settings(id), self.genesis.clone());
+        let genesis = self.genesis.clone();
         let engine = (engine, ModuleLog::new(driver.clone()));
         let setup = NodeSetup::new(settings, driver.clone(), disk, &self.network, engine, genesis);
         (driver, tokio::time::timeout(time_max, setup.start()).await.ok())
@@ -490,9 +520,8 @@ impl Cluster {
 impl Cluster {
     /// Invites a node. Returns its id, or `None` if there are enough nodes or no leader answers.
     pub async fn invite(&mut self, replaces: Option<u64>) -> Option<u64> {
-        if self.plan()?.next_node > LAST_ID {
-            return None;
-        }
+        self.plan()?;
+        self.invitations_left = self.invitations_left.checked_sub(1)?;
         if let Some(old) = replaces {
             self.invariants.expect_removal(old);
         }
@@ -557,7 +586,7 @@ impl Cluster {
     pub fn knows_members(&self, id: u64) -> bool {
         match self.group(id) {
             Some(group) => !group.consensus().members().is_empty(),
-            None => self.nodes[&id].join.is_none(),
+            None => self.nodes[&id].join.is_none() && self.nodes[&id].seat.is_none(),
         }
     }
 
@@ -565,7 +594,7 @@ impl Cluster {
     pub fn move_node(&mut self, id: u64) {
         let network = 1 + self.random.next_u32() % 250;
         if let Some(node) = self.nodes.get_mut(&id) {
-            node.raft = format!("10.0.{network}.{id}:7100");
+            node.raft = format!("{}:7100", start::host(id, network));
         }
     }
 
@@ -594,8 +623,9 @@ impl Cluster {
     pub async fn check_members(&self) -> Result<(), String> {
         let plan = self.plan().ok_or("no plan")?;
         // A planned node has no server if the answer with its token was lost, or the token was used
-        // up.
-        for id in plan.members.keys().filter(|id| !self.nodes.contains_key(id)) {
+        // up. A wiped seat must heal without the operator.
+        let is_lost = |id: &&u64| !self.nodes.contains_key(id) && !self.heals_itself(**id);
+        for id in plan.members.keys().filter(is_lost) {
             self.remove(*id).await;
         }
         let servers: BTreeMap<u64, &str> =
@@ -626,6 +656,7 @@ fn tuning() -> Tuning {
         apply_lag_max: APPLY_LAG_MAX,
         consistency_check_interval: Duration::from_secs(3),
         consistency_check_bytes: 16 << 10,
+        seat_silence: Duration::from_secs(2),
         log: log::Config {
             tail_bytes: 8 << 10,
             unsynced_bytes_max: 64 << 10,

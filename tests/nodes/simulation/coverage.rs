@@ -12,7 +12,7 @@ pub const LINE: &str = "covered: ";
 pub struct Coverage(BTreeMap<String, u64>);
 
 /// Events with their smallest number in [`crate::simulation::MANY_SEEDS`] runs.
-const REQUIRED: [(&str, u64); 58] = [
+const REQUIRED: [(&str, u64); 62] = [
     ("answered: add", 1_000),
     ("answered: broadcast", 500),
     ("answered: fail", 100),
@@ -25,6 +25,7 @@ const REQUIRED: [(&str, u64); 58] = [
     ("burst of commands", 100),
     ("command sent again", 200),
     ("crash in the transfer of a snapshot", 5),
+    ("first start in a seat interrupted", 5),
     ("follower needs a snapshot", 40),
     ("follower refuses entries: apply is behind", 10),
     ("dead node replaced", 10),
@@ -62,11 +63,14 @@ const REQUIRED: [(&str, u64); 58] = [
     ("request to a client sent again", 100),
     ("revocation confirmed after a snapshot", 2),
     ("revocation confirmed by all nodes", 2),
+    ("seat taken", 50),
+    ("seat wiped while others lag", 15),
     ("session continued", 500),
     ("session continued by another process", 50),
     ("session expired", 5),
     ("snapshot installed", 40),
     ("snapshot installed by a learner", 20),
+    ("successor wiped", 5),
     ("version 1 activated", 20),
     ("voters asked whether the leader is gone", 20),
     ("voters changed", 50),

@@ -3,6 +3,7 @@
 mod access;
 mod members;
 mod partitions;
+mod seats;
 
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use crate::simulation::workload::CLIENTS;
 use access::Revocation;
 use members::Change;
 use partitions::Shape;
+use seats::{WIPES, Wipe};
 
 /// Injects faults into a cluster, one after the other.
 pub struct Faults {
@@ -44,6 +46,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(2);
 enum Fault {
     Partition(Shape),
     Members(Change),
+    WipeSeat(Wipe),
     Loss,
     Delay,
     SlowLink,
@@ -147,6 +150,7 @@ const RANDOM: [Fault; 65] = [
 /// Returns the names of all random faults in [`crate::simulation::coverage`].
 pub fn names() -> Vec<String> {
     let mut names: Vec<String> = RANDOM.iter().map(|fault| name(*fault)).collect();
+    names.extend(WIPES.map(|wipe| name(Fault::WipeSeat(wipe))));
     names.sort_unstable();
     names.dedup();
     names
@@ -171,6 +175,11 @@ impl Faults {
         for place in 0..ALWAYS.len() {
             let other = self.below(ROUNDS as u64) as usize;
             faults.swap(place, other);
+        }
+        // Half of the runs also lose a disk.
+        if self.below(2) == 0 {
+            let wipe = WIPES[self.below(WIPES.len() as u64) as usize];
+            faults.insert(self.below(ROUNDS as u64) as usize, Fault::WipeSeat(wipe));
         }
         let mut drifted = Instant::now();
         for fault in faults {
@@ -215,6 +224,7 @@ impl Faults {
         match fault {
             Fault::Partition(shape) => self.partition(shape, cluster).await,
             Fault::Members(change) => self.change_members(change, cluster).await,
+            Fault::WipeSeat(wipe) => self.wipe_seat(wipe, cluster).await,
             Fault::Loss | Fault::Delay | Fault::SlowLink | Fault::Duplicates => {
                 self.disturb_links(fault, cluster).await;
             }

@@ -10,6 +10,7 @@
 //! | `state_safety` | all nodes have the same state at an index | 5.4.3 |
 //! | `memberships` | all nodes get the same membership from an entry | 6 |
 //! | | an id is never used with two data directories | |
+//! | | a node that has lost its disk never takes part under its old id | |
 //! | | a removed node does not lead | 4.2 of the dissertation |
 //! | `access` | all nodes admit the same keys at an index, and a confirmed revocation is never undone | |
 //! | `replicated_time` | replicated time never goes back, and is not ahead of correct clocks | |
@@ -92,6 +93,7 @@ impl Invariants {
 
     /// Starts tasks that check a node until it ends.
     pub fn watch(&self, id: u64, driver: &Driver, group: &RaftGroup) {
+        self.check_disk(id);
         let vote = self.seen().votes.node_started(id, group.log().vote().as_ref());
         self.report(vote);
         let incarnation = group.local_node().name().incarnation;
@@ -115,6 +117,16 @@ impl Invariants {
                 None => this.trace.violation(format_args!("{name} failed: {fault}")),
             }
         });
+    }
+
+    pub fn disk_lost(&self, id: u64) {
+        self.seen().memberships.disk_lost(id);
+    }
+
+    /// Checks that a node which takes part in the cluster has not lost its disk.
+    pub fn check_disk(&self, id: u64) {
+        let result = self.seen().memberships.check_disk(id);
+        self.report(result);
     }
 
     /// Allows an older state of the node after its next start.

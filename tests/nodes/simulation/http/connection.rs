@@ -52,9 +52,11 @@ impl Request {
     ) -> Result<Response, Failure> {
         let reached = timeout(CONNECT_TIME, network.deliver(client, Party::Node(node), 0)).await;
         let target = reached.ok().and_then(|()| network.node(node)).ok_or(Failure::NotSent)?;
+        // A node that waits for its seat has no HTTP API here.
+        let http = target.http.ok_or(Failure::NotSent)?;
         let connection = network.connect(client, Party::Node(node));
         let (socket, served) = tokio::io::duplex(BUFFER_BYTES);
-        target.driver.task(target.http.unwrap().serve(Box::new(served)));
+        target.driver.task(http.serve(Box::new(served)));
         target.driver.task(copy(socket, connection.far));
         let (mut to_node, from_node) = connection.near;
         to_node.send(Packet::Frame(self.encode().into()));

@@ -1,7 +1,7 @@
 //! All nodes get the same membership from a log entry. No id is used with two data directories. A
 //! removed node does not lead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_raft::encoding::decode_stored_membership;
 use quorate_storage::LogPosition;
@@ -15,6 +15,8 @@ pub struct Memberships {
     known: BTreeMap<LogPosition, AppliedMembership>,
     /// Random id of the data directory of each node.
     incarnations: BTreeMap<u64, [u8; 16]>,
+    /// Nodes that have lost their disk.
+    wiped: BTreeSet<u64>,
 }
 
 struct AppliedMembership {
@@ -70,6 +72,18 @@ impl Memberships {
             return Ok(());
         }
         Err(format!("membership: node {id} has another data directory than before"))
+    }
+
+    pub fn disk_lost(&mut self, id: u64) {
+        self.wiped.insert(id);
+    }
+
+    /// Checks that an id is not used with a second disk, whatever its node says about the data directory.
+    pub fn check_disk(&self, id: u64) -> CheckResult {
+        if self.wiped.contains(&id) {
+            return Err(format!("no id twice: node {id} takes part again, with another disk"));
+        }
+        Ok(())
     }
 
     /// Checks that the leader of a term was not removed in an earlier term.
