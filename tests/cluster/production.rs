@@ -2,6 +2,7 @@
 
 mod backup;
 mod packages;
+mod seats;
 
 use std::fs;
 use std::os::unix::fs::symlink;

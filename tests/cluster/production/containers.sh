@@ -66,21 +66,13 @@ check_probe_without_majority() {
     probe_exits_with 0
 }
 
-node_3_refuses_to_start() {
-    podman events --stream=false --filter container=quorate-3 --filter event=died --format '{{.ContainerExitCode}}' |
-        grep -x 78 > /dev/null
-}
-
-lose_volume_of_node_3() {
-    podman rm --force --time 0 quorate-3
-    podman volume rm quorate-3
-    start_node 3
-    wait_until node_3_refuses_to_start
+write_without_node_3() {
+    podman kill quorate-3
     quorate call set key=b value=meanwhile --timeout 60s
 }
 
-# Node 4 has the data, and its vote counts.
-check_data_of_node_4() {
+# Node 1003 has the data, and its vote counts.
+check_data_of_node_1003() {
     quorate cluster hash
     podman stop quorate-1
     quorate call set key=c value=after --timeout 60s

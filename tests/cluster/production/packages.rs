@@ -174,9 +174,9 @@ fn image_runs_the_first_commands_and_a_cluster_that_survives_a_lost_volume() {
         "check_no_rights",
         "check_probe_without_majority",
         &page("Restart or upgrade a node"),
-        "lose_volume_of_node_3",
+        "write_without_node_3",
         &page("Replace a lost volume"),
-        "check_data_of_node_4",
+        "check_data_of_node_1003",
     ];
     machine.run("", &script.join("\n"));
 }

@@ -1,0 +1,55 @@
+//! Nodes in seats lose their disks. Runs the commands of docs/run/seats.md.
+
+use std::sync::Mutex;
+use std::sync::mpsc::channel;
+use std::thread;
+
+use super::super::network::{connect, write_until};
+use super::{Site, commands};
+
+const PAGE: &str = "run/seats.md";
+
+/// Returns the functions with which the scripts begin.
+fn functions() -> String {
+    include_str!("seats.sh").to_owned()
+}
+
+#[test]
+#[ignore = "soak"]
+fn lost_disk_is_replaced_while_a_client_writes_and_two_wait_for_a_repair() {
+    let Some(site) = Site::create(3) else { return };
+    let mut exports = functions();
+    site.operate(&commands(PAGE, "Start a cluster with seats", &mut exports));
+    let run = |script: &str| site.operate(&format!("{exports}{script}"));
+    run("check_repeated_form; quorate call set key=a value=before");
+    thread::scope(|scope| {
+        let (running, stop) = channel();
+        let site = &site;
+        let writer = scope.spawn(move || {
+            let client = connect(&site.servers, &site.folder.path().join("prod/admin"));
+            write_until(&client, &stop, &Mutex::default());
+        });
+        run("quorate cluster lead 2; lose_disk 2; check_replacement 2 1002");
+        drop(running);
+        writer.join().unwrap();
+    });
+    run("lose_disk 1; lose_disk 2; check_nodes_wait_for_a_repair");
+    site.operate(&commands(PAGE, "After most disks are lost", &mut exports.clone()));
+    run("check_voters 3 2001 2002; quorate query get key=a | grep before");
+}
+
+#[test]
+#[ignore = "soak"]
+fn cluster_moves_to_seats_whose_names_change_their_addresses() {
+    let Some(site) = Site::create(3) else { return };
+    let mut exports = functions();
+    site.operate(&commands("run/production.md", "Start the cluster", &mut exports));
+    site.operate(&commands(PAGE, "Move a cluster to seats", &mut exports));
+    site.operate(&format!(
+        "{exports}check_voters 1 2 3
+        quorate call set key=a value=before
+        use_names
+        move_name 3 10.0.0.13; lose_disk 3; check_replacement 3 1003
+        quorate cluster lead 1003; quorate query get key=a | grep before"
+    ));
+}
