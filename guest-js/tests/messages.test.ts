@@ -23,19 +23,25 @@ test("calls give the same answers and stored bytes as in Rust", async () => {
     await simulate(bank, { module: "partitioned" }),
   ];
   const steps = JSON.parse(readFileSync("tests/messages.json", "utf8"));
+  // Marks and times have 16 digits, and depend on the position in the log.
+  const VARYING = /[0-9a-f]{16}/g;
+  const own = new Map<string, string>();
+  const translate = (json: unknown) => JSON.stringify(json).replace(VARYING, (it) => own.get(it) ?? it);
+  const text = (bytes: string) => Buffer.from(bytes, "latin1").toString();
   for (const { partition, call, query, data, ok, code, error } of steps) {
     const sim = sims[partition - 1] as (typeof sims)[0];
-    if (data) {
-      const text = (bytes: string) => Buffer.from(bytes, "latin1").toString();
-      assert.deepEqual(
-        (await sim.data()).map((entry) => entry.map(text)),
-        data,
-      );
+    const result = data
+      ? sim.data().then((entries) => JSON.stringify(entries.map((entry) => entry.map(text))))
+      : sim.send(call ? "call" : "query", translate(call ?? query));
+    if (code !== undefined) {
+      await assert.rejects(result, { code, message: error });
       continue;
     }
-    const result = sim.send(call ? "call" : "query", JSON.stringify(call ?? query));
-    if (code === undefined) assert.equal(await result, JSON.stringify(ok));
-    else await assert.rejects(result, { code, message: error });
+    const ours = (await result).match(VARYING) ?? [];
+    for (const [at, theirs] of (JSON.stringify(data ?? ok).match(VARYING) ?? []).entries()) {
+      if (!own.has(theirs)) own.set(theirs, ours[at] ?? "");
+    }
+    assert.equal(await result, translate(data ?? ok));
   }
 });
 

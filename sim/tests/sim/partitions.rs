@@ -59,3 +59,55 @@ fn sixty_four_partitions_keep_the_money() {
 fn sixty_four_partitions_keep_the_money_through_500_seeds() {
     (0..500).for_each(keeps_the_money);
 }
+
+/// Returns the marks and times in JSON. Both have 16 digits, and depend on the position in the log.
+fn marks_and_times(json: &serde_json::Value) -> Vec<String> {
+    let text = json.to_string();
+    let words = text.split(|char: char| !char.is_ascii_hexdigit());
+    words.filter(|word| word.len() == 16).map(str::to_owned).collect()
+}
+
+/// `guest-js/tests/messages.test.ts` runs the same steps with the template in TypeScript.
+#[test]
+fn calls_give_the_same_answers_and_stored_bytes_as_in_typescript() {
+    let steps = include_str!("../../../guest-js/tests/messages.json");
+    let steps: Vec<serde_json::Value> = serde_json::from_str(steps).unwrap();
+    let mut sims = [Sim::native::<Bank>(), Sim::native::<Bank>()];
+    let mut own = BTreeMap::<String, String>::new();
+    let translate = |json: &serde_json::Value, own: &BTreeMap<String, String>| {
+        let text = json.to_string();
+        let words = text.split_inclusive(|char: char| !char.is_ascii_hexdigit());
+        String::from_iter(words.map(|word| match word.get(..16).and_then(|it| own.get(it)) {
+            Some(known) => format!("{known}{}", &word[16..]),
+            None => word.to_owned(),
+        }))
+    };
+    for step in &steps {
+        let machine = sims[step["partition"].as_u64().unwrap() as usize - 1].machine();
+        let result = if let Some(call) = step.get("call") {
+            machine.command_without_session(translate(call, &own).as_bytes()).unwrap()
+        } else if let Some(query) = step.get("query") {
+            machine.query(None, translate(query, &own).as_bytes()).unwrap()
+        } else {
+            let text = |bytes| String::from_utf8(bytes).unwrap();
+            let data = machine.data().into_iter().map(|(key, value)| [text(key), text(value)]);
+            Ok(serde_json::to_vec(&Vec::from_iter(data)).unwrap())
+        };
+        match result {
+            Ok(json) => {
+                let found: serde_json::Value = serde_json::from_slice(&json).unwrap();
+                let expected = step.get("ok").or(step.get("data")).expect("the step succeeds");
+                for (theirs, ours) in
+                    marks_and_times(expected).into_iter().zip(marks_and_times(&found))
+                {
+                    own.entry(theirs).or_insert(ours);
+                }
+                assert_eq!(found.to_string(), translate(expected, &own));
+            }
+            Err(failure) => {
+                assert_eq!(failure.code().map(u64::from), step["code"].as_u64(), "{step}");
+                assert!(failure.to_string().contains(step["error"].as_str().unwrap()), "{failure}");
+            }
+        }
+    }
+}

@@ -59,7 +59,11 @@ impl Project {
     }
 
     pub(super) fn counter() -> Self {
-        Self::without_packages("counter").with_packages()
+        Self::of_template("counter")
+    }
+
+    pub(crate) fn of_template(template: &str) -> Self {
+        Self::without_packages(template).with_packages()
     }
 
     pub(super) fn copy_of_guest_js() -> Self {
@@ -114,7 +118,7 @@ impl Project {
     }
 
     /// Returns the path of the module.
-    pub(super) fn build(&self) -> String {
+    pub(crate) fn build(&self) -> String {
         succeeded(&mut self.quorate(&["module", "build"]));
         self.path("target/counter.wasm").display().to_string()
     }

@@ -3,7 +3,12 @@
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
+use quorate_tests::{Cluster, Settings};
+
 use super::project::Project;
+use super::urls;
+use crate::http::call;
+use crate::typescript::project::Project as ModuleProject;
 
 const GOLDEN: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/../guest-sdk/tests/golden/partitions.json");
@@ -43,4 +48,24 @@ fn clients_route_the_golden_keys_to_their_partitions() {
         }
     });
     project.check_and_run("golden", &[url, GOLDEN.to_owned()]);
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn clients_reach_the_right_partition_and_a_wrong_list_is_refused() {
+    let source = ModuleProject::of_template("partitioned");
+    let module = source.build();
+    let project = Project::new();
+    project.copy(&["partitions/real.ts", "partitions/real.py"]);
+    project.generate("bank", &module, &[]);
+    let mut clusters = Vec::new();
+    for partition in 1..=3 {
+        let settings =
+            Settings { nodes: 1, module: module.clone(), http: true, ..Settings::default() };
+        let cluster = Cluster::start_with(settings).await.unwrap();
+        let place = format!(r#"{{"service":"bank","partition":{partition},"count":3}}"#);
+        assert_eq!(call(&cluster, 0, "/v1/call/quorate.place", "place", &place).await, "null");
+        clusters.push(cluster);
+    }
+    project.check_and_run("real", &Vec::from_iter(clusters.iter().flat_map(urls)));
 }

@@ -1,0 +1,41 @@
+// The arguments are three partitions of the template `partitioned`. alice is in the first, and bob in the second.
+
+import { deepStrictEqual, rejects } from "node:assert";
+import { Counter as Bank, QuorateStore } from "./bank";
+
+async function main(): Promise<void> {
+  const urls = process.argv.slice(2);
+  const bank = new Bank({ partitions: urls });
+  await Promise.all(["alice", "bob"].map((account) => bank.open({ account })));
+  const live = bank.live.balance({ account: "bob" });
+  deepStrictEqual((await live.next()).value, 0);
+  await bank.deposit({ account: "bob", amount: 5 });
+  deepStrictEqual((await live.next()).value, 5);
+  await live.return();
+
+  // The hooks for React read these sources.
+  const store = new QuorateStore(bank);
+  const totals = bank.partitions().map((it) => store.query(it.live.total));
+  const sources = [store.query(bank.live.balance, { account: "alice" }), ...totals];
+  const stops: (() => void)[] = [];
+  for (const source of sources) {
+    await new Promise<void>((resolve) => {
+      stops.push(source.subscribe(() => source.get().data !== undefined && resolve()));
+    });
+  }
+  await store.run(bank.deposit, { account: "alice", amount: 7 });
+  deepStrictEqual(sources.map((it) => it.get().data), [7, 7, 5, 0]);
+  deepStrictEqual(store.query(bank.live.total).key.includes("has no key"), true);
+  store.close();
+  for (const stop of stops) stop();
+
+  await rejects(bank.partition(3).open({ account: "alice" }), { code: 0xffff_000e });
+  for (const partitions of [urls.slice(0, 2), [urls[1], urls[0], urls[2]]]) {
+    const wrong = new Bank({ partitions });
+    const refusal = { type: "wrong-place", applied: "no" };
+    await rejects(wrong.deposit({ account: "alice", amount: 1 }), refusal);
+    await rejects(Promise.all([1, 2].map(() => wrong.partition(1).query.total())), refusal);
+    await rejects(wrong.partition(1).live.total().next(), refusal);
+  }
+}
+void main();
