@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::backups::deploy;
 use crate::memory::{Cluster, Host, limits, wait_until};
 
+mod places;
 mod visitors;
 
 type Events = quorate_tests::events::Events<DuplexStream>;

@@ -46,6 +46,7 @@ pub mod live_queries;
 pub mod local_connections;
 pub mod module_queries;
 pub mod negotiation;
+pub mod place;
 mod proposals;
 mod query_scheduler;
 mod reads;

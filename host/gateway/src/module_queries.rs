@@ -16,6 +16,9 @@ use quorate_protocol::SessionId;
 use quorate_protocol::v2::Outcome;
 
 use quorate_raft::NodeFailure;
+use quorate_raft::local_node::LocalNode;
+
+use crate::place::{DESCRIBE_QUERY, Description};
 
 /// The node advances the epoch of the query engine at this interval.
 pub const EPOCH_TICK: Duration = Duration::from_millis(100);
@@ -28,6 +31,8 @@ const RECENT_MAX: usize = 64;
 const RECENT_BYTES_MAX: usize = 4096;
 /// A sample is enough, so a batch adds only its first queries to the recent ones.
 const RECENT_PER_BATCH: usize = 4;
+/// The beginning of the queries of relays and of the CLI, which would crowd out those of the application.
+const RESERVED_QUERY: &[u8] = br#"{"quorate."#;
 
 /// The sender of a query, as the module sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,12 +51,20 @@ pub struct Queries {
     engine: Arc<Engine>,
     failure: Arc<NodeFailure>,
     recent: Arc<Mutex<VecDeque<Vec<u8>>>>,
+    /// `None` in a dry run.
+    node: Option<LocalNode>,
 }
 
 impl Queries {
     /// Runs queries in `engine`. A fault goes to `failure` and stops the node.
     pub fn new(engine: Arc<Engine>, failure: Arc<NodeFailure>) -> Self {
-        Self { engine, failure, recent: Arc::default() }
+        Self { engine, failure, recent: Arc::default(), node: None }
+    }
+
+    /// Answers [`DESCRIBE_QUERY`] for the cluster of this node.
+    #[must_use]
+    pub fn describing(self, node: LocalNode) -> Self {
+        Self { node: Some(node), ..self }
     }
 
     /// Returns the payloads of recent queries, without duplicates.
@@ -60,6 +73,9 @@ impl Queries {
     }
 
     fn remember(&self, payload: &[u8]) {
+        if payload.starts_with(RESERVED_QUERY) {
+            return;
+        }
         // A query must not wait for this lock.
         let Some(mut recent) = self.recent.try_lock() else { return };
         if payload.len() <= RECENT_BYTES_MAX && !recent.iter().any(|known| known == payload) {
@@ -119,8 +135,9 @@ impl Queries {
         // Outside of the visible state, so that it records the module's keys during a migration too.
         let recorder = records_reads.then(|| Arc::new(RecordingView::new(Arc::clone(&view))));
         let view = recorder.clone().map_or(view, |recorder| recorder as Arc<dyn StateView>);
-        let context = CallContext::new(view, Access::Reads, target.limits.module.clone());
-        Ok(QueryInstance { context, recorder, target, queries })
+        let context =
+            CallContext::new(Arc::clone(&view), Access::Reads, target.limits.module.clone());
+        Ok(QueryInstance { view, context, recorder, target, queries })
     }
 }
 
@@ -135,6 +152,7 @@ pub struct QueryBatch<'a> {
 
 #[derive(Debug)]
 struct QueryInstance<'a> {
+    view: Arc<dyn StateView>,
     context: CallContext,
     recorder: Option<Arc<RecordingView>>,
     target: QueryTarget,
@@ -150,12 +168,14 @@ impl QueryBatch<'_> {
             runner.remember(payload);
         }
         self.answered += 1;
-        match &mut self.instance {
-            Ok(instance) => instance
-                .answer(session, asker, payload)
-                .unwrap_or_else(|fault| runner.failed(fault)),
-            Err(outcome) => outcome.clone(),
-        }
+        let answered = match (&mut self.instance, &runner.node, asker) {
+            (Ok(instance), Some(node), Asker::Client(_)) if payload == DESCRIBE_QUERY => {
+                Description::answer(&*instance.view, node.cluster())
+            }
+            (Ok(instance), ..) => instance.answer(session, asker, payload),
+            (Err(outcome), ..) => Ok(outcome.clone()),
+        };
+        answered.unwrap_or_else(|fault| runner.failed(fault))
     }
 
     /// Returns the module that answers. `None` if no query can run now.

@@ -11,6 +11,7 @@ use super::batcher::{QueuedOperation, Requester};
 use super::client_socket::ConnectionId;
 use super::clients::Clients;
 use super::leader::Leader;
+use super::place::{ExpectedPlace, PLACE_CAPABILITY, StoredPlace, WRONG_PLACE};
 use super::reads::{PendingRead, Reads};
 use super::{Gateway, Role};
 
@@ -125,6 +126,16 @@ impl Leader<'_> {
         {
             return self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
         }
+        // The module does not see this capability, so the log is the same without it.
+        if let Some(expected) = capabilities.remove(PLACE_CAPABILITY) {
+            let stored = match StoredPlace::read(&*self.deps.state.view()) {
+                Ok(stored) => stored,
+                Err(fault) => return self.deps.consensus.fail(fault),
+            };
+            if let Err(problem) = check_place(&expected, stored.as_ref()) {
+                return self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, problem);
+            }
+        }
         let version = connection.version;
         let client = self.clients.client_name(id);
         let creation_key = hash_of_key(key, client.as_deref());
@@ -195,10 +206,17 @@ impl Leader<'_> {
 
 /// Checks the capabilities that a client has chosen.
 fn check_capabilities(capabilities: &Capabilities) -> Result<(), String> {
-    if let Some(key) = capabilities.0.keys().find(|key| key.starts_with(RESERVED_CAPABILITIES)) {
+    let mut chosen = capabilities.0.keys().filter(|key| *key != PLACE_CAPABILITY);
+    if let Some(key) = chosen.find(|key| key.starts_with(RESERVED_CAPABILITIES)) {
         return Err(format!("{key:?} begins with {RESERVED_CAPABILITIES:?}, which is reserved"));
     }
     capabilities.check().map_err(|error| error.to_string())
+}
+
+fn check_place(expected: &str, stored: Option<&StoredPlace>) -> Result<(), String> {
+    let expected: ExpectedPlace =
+        expected.parse().map_err(|why| format!("{PLACE_CAPABILITY} {why}"))?;
+    expected.check(stored).map_err(|why| format!("{WRONG_PLACE}{why}"))
 }
 
 /// Checks that a session exists and belongs to the client, that the client knows its secret, and that

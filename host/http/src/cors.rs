@@ -17,7 +17,7 @@ use crate::problem::Problem;
 
 /// Headers that pages of other servers may send and read.
 const SENT_HEADERS: &str = "authorization, content-type, idempotency-key, last-event-id, \
-                            quorate-capability, quorate-session";
+                            quorate-capability, quorate-place, quorate-session";
 const READ_HEADERS: &str =
     "quorate-index, quorate-module, quorate-sequences, quorate-session, retry-after";
 

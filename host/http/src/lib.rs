@@ -18,6 +18,7 @@ mod link;
 mod live;
 pub mod outbound;
 mod payloads;
+mod place;
 mod problem;
 mod routes;
 mod schema;

@@ -18,6 +18,7 @@ use quorate_runtime::metrics::{HttpOutcome, HttpRoute, Slug, observe};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::api::{Api, ApiClient, ApiOptions, CLIENTS_UNKNOWN};
+use crate::place::PLACE_HEADER;
 use crate::problem::{Applied, EarlierSender, Problem};
 use crate::sender::Sender;
 use crate::server::{Handler, Place, REQUEST_TIME_MAX};
@@ -262,6 +263,9 @@ async fn route(
         && let Some(problem) = api.started()?.cluster.lost_majority()
     {
         return Err(api.gave_up(&problem));
+    }
+    if let Some(expected) = headers.get(PLACE_HEADER) {
+        Box::pin(crate::place::check(api, expected)).await?;
     }
     let reserved = (memory, of_user, of_visitor);
     let respond = |answer, reserved| Ok(calls::response(&api.started()?.cluster, answer, reserved));

@@ -110,7 +110,8 @@ impl RaftGroup {
         };
         let formation = Formation::new(node.clone(), Arc::clone(&genesis));
         let peer_service = peer_service(&members, formation.clone(), loader.clone());
-        let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure));
+        let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure))
+            .describing(node.local_node.clone());
         let (live_queries, live_query_task) = live_queries(&node, queries.clone());
         let upgrader = LevelUpgrader { node: node.clone(), announced: peers.announced.clone() };
         let (gateway, gateway_handle, admin_requests) = Gateway::new(GatewayDeps {

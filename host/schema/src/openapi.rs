@@ -178,14 +178,22 @@ mod tests {
         let post = |path: &str| &document["paths"][path]["post"];
         let parameters = |path| {
             let parameters = post(path)["parameters"].as_array().into_iter().flatten();
+            let parameters = parameters.map(|parameter| match parameter["$ref"].as_str() {
+                Some(reference) => document.pointer(&reference[1..]).expect("it has a target"),
+                None => parameter,
+            });
             parameters.map(|parameter| parameter["name"].clone()).collect::<Vec<_>>()
         };
         assert_eq!(
             parameters("/v1/stream"),
-            ["ack", "Last-Event-ID", "Quorate-Session", "Quorate-Capability"]
+            ["ack", "Last-Event-ID", "Quorate-Session", "Quorate-Capability", "Quorate-Place"]
         );
-        assert_eq!(parameters("/v1/call/done"), ["Idempotency-Key", "Quorate-Session"]);
-        assert_eq!(parameters("/v1/query/totals"), ["stale"]);
+        assert_eq!(
+            parameters("/v1/call/done"),
+            ["Idempotency-Key", "Quorate-Session", "Quorate-Place"]
+        );
+        assert_eq!(parameters("/v1/query/totals"), ["stale", "Quorate-Place"]);
+        assert_eq!(parameters("/v1/live/totals"), ["Quorate-Place"]);
         assert_eq!(parameters("/v1/close"), ["Quorate-Session"]);
         assert_eq!(post("/v1/stream")["requestBody"]["required"], false);
         assert!(post("/v1/stream")["responses"]["200"]["headers"]["Quorate-Session"].is_object());

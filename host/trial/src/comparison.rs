@@ -85,15 +85,21 @@ impl Comparison {
 }
 
 /// Returns true if a client gets the result of the operation. Other results may differ, such as those of an
-/// upload of the new module.
+/// upload of the new module, or those for a relay.
 pub fn is_request(operation: &Operation) -> bool {
-    matches!(
-        operation,
-        Operation::Command { .. }
-            | Operation::KeyedCommand { .. }
-            | Operation::UserCommand { .. }
-            | Operation::CreateSession(_)
-    )
+    match operation {
+        Operation::Command { payload, .. } | Operation::KeyedCommand { payload, .. } => {
+            !is_for_the_library(payload)
+        }
+        Operation::UserCommand { .. } | Operation::CreateSession(_) => true,
+        _ => false,
+    }
+}
+
+/// Returns true for the reserved commands that set a place or carry messages. Their responses have numbers and hashes
+/// of the library. The reports of workers are reserved too, but their responses reach the application.
+fn is_for_the_library(payload: &[u8]) -> bool {
+    payload.strip_prefix(br#"{"quorate."#).is_some_and(|name| !name.starts_with(b"jobs."))
 }
 
 fn payload_of(result: &OperationResult) -> Option<&[u8]> {

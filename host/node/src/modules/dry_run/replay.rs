@@ -6,6 +6,7 @@
 //!   if the first part is not possible.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +25,9 @@ use quorate_protocol::v2::Outcome;
 use quorate_protocol::{CreationKey, RequestId, SessionId};
 use quorate_raft::NodeFailure;
 use quorate_storage::log::EntryKind;
-use quorate_trial::{Comparison, Difference, PayloadText, TRIAL_INDEX, TrialState as _};
+use quorate_trial::{
+    Comparison, Difference, PayloadText, TRIAL_INDEX, TrialState as _, is_request,
+};
 
 use super::DryRun;
 use super::scratch_state::ScratchState;
@@ -34,6 +37,8 @@ use crate::modules::error::Error;
 const REPLAY_TIME_MAX: Duration = Duration::from_secs(10);
 /// Entries from before the flush whose commands are repeated.
 const REPEATED_ENTRIES_MAX: u64 = 256;
+/// Entries that are searched for these, because a busy relay can write most of the log.
+const SEARCHED_ENTRIES_MAX: u64 = 16 * REPEATED_ENTRIES_MAX;
 /// Differences in the report. Others are only counted.
 const DIFFERENCES_MAX: usize = 20;
 /// Answers with new fields in the report.
@@ -123,8 +128,9 @@ impl DryRun<'_> {
         let end = if report.complete { report.from } else { self.applied_end() };
         // A skipped operation would panic again.
         let after_skips = self.deps.skips.newest(u64::MAX).map_or(0, |index| index + 1);
-        let first = report.from.saturating_sub(REPEATED_ENTRIES_MAX);
-        let mut next = first.max(after_skips).max(self.deps.log.bounds().first);
+        let oldest = report.from.saturating_sub(SEARCHED_ENTRIES_MAX);
+        let oldest = oldest.max(after_skips).max(self.deps.log.bounds().first);
+        let mut next = self.start_of_sample(oldest..report.from).await?;
         while next < end && !is_over() {
             let entries = self.deps.log.read_piece(next..end).await;
             let entries = entries.map_err(|error| Fault::new(error.to_string()))?;
@@ -143,6 +149,33 @@ impl DryRun<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the index from which `searched` has [`REPEATED_ENTRIES_MAX`] entries with requests, or else its start.
+    async fn start_of_sample(&self, searched: Range<u64>) -> Result<u64, Fault> {
+        let (mut end, mut with_requests) = (searched.end, Vec::new());
+        while end > searched.start {
+            let start = end.saturating_sub(REPEATED_ENTRIES_MAX).max(searched.start);
+            let mut next = start;
+            while next < end {
+                let entries = self.deps.log.read_piece(next..end).await;
+                let entries = entries.map_err(|error| Fault::new(error.to_string()))?;
+                // The log was purged meanwhile.
+                let Some(last) = entries.last() else { return Ok(end) };
+                next = last.position.index + 1;
+                for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
+                    if decode(&entry.content)?.operations.iter().any(is_request) {
+                        with_requests.push(entry.position.index);
+                    }
+                }
+            }
+            with_requests.sort_unstable();
+            if let Some(first) = with_requests.iter().nth_back(REPEATED_ENTRIES_MAX as usize - 1) {
+                return Ok(*first);
+            }
+            end = start;
+        }
+        Ok(searched.start)
     }
 }
 
@@ -194,9 +227,10 @@ impl<'a> ReplayComparison<'a> {
         report.fuel_would += would.stats.fuel;
         report.traps_was += was.stats.traps.len() as u64;
         report.traps_would += would.stats.traps.len() as u64;
-        let is_response =
-            |result: &&OperationResult| matches!(result, OperationResult::Responded { .. });
-        report.commands += was.results.iter().filter(is_response).count() as u64;
+        let commands = entry.operations.iter().zip(&was.results).filter(|(operation, result)| {
+            is_request(operation) && matches!(result, OperationResult::Responded { .. })
+        });
+        report.commands += commands.count() as u64;
         for difference in self.comparison.differences(&entry, &was.results, &would.results) {
             self.add_difference(index, &difference, report);
         }
@@ -210,7 +244,7 @@ impl<'a> ReplayComparison<'a> {
         entry: Entry,
         report: &mut ReplayReport,
     ) -> Result<(), Error> {
-        for (position, operation) in (0..).zip(entry.operations) {
+        for (position, operation) in (0..).zip(entry.operations).filter(|(_, it)| is_request(it)) {
             let Some(again) = self.as_new(operation)? else { continue };
             report.repeated += u64::from(!matches!(again, Operation::CreateSession(_)));
             // With time 0, the replicated clock advances by a microsecond.

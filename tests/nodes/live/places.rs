@@ -1,0 +1,161 @@
+//! Nodes check the place that a client expects, and know the calls of relays.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_admin_api::Mode;
+use quorate_gateway::genesis::Genesis;
+use quorate_gateway::place::{DESCRIBE_QUERY, PLACE_CAPABILITY};
+use quorate_protocol::v2::{Outcome, RejectReason, ServerMessage};
+use serde_json::{Value, json};
+
+use super::{ANN, Api, follower};
+use crate::backups::call;
+use crate::memory::{Cluster, creation, limits, linearizable_query};
+use crate::modules::leader;
+
+const PLACE: &[u8] = br#"{"service":"bank","partition":2,"count":4}"#;
+
+/// Returns a module that stores each command as its place, and answers everything with its version.
+fn module(version: u8) -> Vec<u8> {
+    let source = format!(
+        r#"(module
+        (import "quorate" "store_put" (func $put (param i32 i32 i32 i32)))
+        (memory (export "memory") 8 8)
+        (data (i32.const 0) "\00{version}")
+        (data (i32.const 16) "quorate.place\00")
+        (func (export "quorate_abi_v1"))
+        (func (export "quorate_alloc") (param i32) (result i32) (i32.const 1024))
+        (func (export "quorate_apply") (param $input i32) (param $length i32) (result i64)
+          (if (i32.eq (i32.load8_u offset=53 (local.get $input)) (i32.const 1))
+            (then (call $put (i32.const 16) (i32.const 14)
+              (i32.add (local.get $input) (i32.const 62)) (i32.sub (local.get $length) (i32.const 62)))))
+          (i64.const 2))
+        (func (export "quorate_query") (param i32 i32) (result i64) (i64.const 2))
+        (@custom "quorate_manifest"
+          "{{\"name\":\"bank\",\"version\":\"{version}.0.0\",\"abi\":1,\"state-version\":1,\"codec\":\"json\"}}"))"#
+    );
+    wat::parse_str(source).unwrap()
+}
+
+async fn start() -> Cluster {
+    Cluster::start_with(|_, setup| {
+        setup.environment.genesis = Arc::new(Genesis::new(limits(), module(1)));
+        setup.settings.tuning.state.flush_interval = Duration::from_secs(100_000);
+    })
+    .await
+}
+
+/// Returns the message with which the leader rejects a session for this place.
+async fn rejection(cluster: &Cluster, place: &str) -> Option<String> {
+    let mut client = cluster.connect().await;
+    let key = leader(cluster).await.driver.random();
+    match client.ask(creation(key, 0, &[(PLACE_CAPABILITY, place)])).await {
+        ServerMessage::SessionCreated { .. } => None,
+        ServerMessage::SessionRejected {
+            reason: RejectReason::InvalidCapabilities,
+            message,
+            ..
+        } => Some(message),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_needs_the_place_that_the_cluster_has() {
+    let cluster = start().await;
+    cluster.create_session().await;
+    assert_eq!(rejection(&cluster, "1 of 1").await, None);
+    assert!(rejection(&cluster, "2 of 4").await.unwrap().ends_with("has no place yet"));
+
+    call(&cluster, PLACE).await;
+    assert_eq!(rejection(&cluster, "2 of 4").await, None);
+    for wrong in ["1 of 1", "1 of 4", "2 of 3"] {
+        let expected = format!(
+            "wrong-place: the client takes this cluster for partition {wrong}, but it is partition 2 of 4"
+        );
+        assert_eq!(rejection(&cluster, wrong).await, Some(expected));
+    }
+    assert!(rejection(&cluster, "2").await.unwrap().contains("is not a place"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_route_refuses_another_place() {
+    let cluster = start().await;
+    cluster.create_session().await;
+    let index = call(&cluster, PLACE).await;
+    let api = Api::of(follower(&cluster).await);
+    let for_users = ["/v1/call/a", "/v1/calls", "/v1/query/a", "/v1/query/a?stale", "/v1/live/a"];
+    let requests = for_users.iter().flat_map(|path| [(*path, ""), (*path, ANN)]);
+    for (path, sender) in requests.chain([("/v1/stream/a", "")]) {
+        let headers = format!("{sender}Quorate-Place: 2 of 3\r\n");
+        let problem = api.open(path, &headers, "").await.problem().await.unwrap();
+        assert_eq!(
+            [&problem["status"], &problem["type"], &problem["applied"]],
+            [&json!(412), &json!("urn:quorate:wrong-place"), &json!("no")],
+            "{path} {sender}"
+        );
+    }
+    assert_eq!(leader(&cluster).await.last_entry(), index);
+    for (headers, status) in
+        [("", 200), ("Quorate-Place: 2 of 4\r\n", 200), ("Quorate-Place: 2/4\r\n", 400)]
+    {
+        assert_eq!(api.open("/v1/live/a", headers, "").await.status, status, "{headers}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_that_lags_behind_the_place_does_not_call_it_wrong() {
+    let cluster = start().await;
+    cluster.create_session().await;
+    cluster.wait_until_equal().await;
+    let node = cluster.follower(cluster.leader().await);
+    let api = Api::of(&cluster.hosts[&node]);
+    let status =
+        async || api.open("/v1/query/a?stale", "Quorate-Place: 2 of 4\r\n", "").await.status;
+    assert_eq!(status().await, 412);
+    cluster.network.isolate(node);
+    call(&cluster, PLACE).await;
+    assert_eq!(status().await, 503);
+    cluster.network.heal();
+    cluster.wait_until_equal().await;
+    assert_eq!(status().await, 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_describes_its_module_and_place() {
+    let cluster = start().await;
+    let (mut client, _) = cluster.create_session().await;
+    call(&cluster, PLACE).await;
+    client.send(linearizable_query(1, DESCRIBE_QUERY.to_vec())).await;
+    let (_, Outcome::Success { payload }) = client.answer().await else { panic!("no answer") };
+    let place: Value = serde_json::from_slice(PLACE).unwrap();
+    let found: Value = serde_json::from_slice(&payload).unwrap();
+    assert_eq!((&found["codec"], &found["place"]), (&json!("json"), &place));
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_of_relays_neither_differ_in_a_dry_run_nor_fill_its_sample() {
+    let cluster = start().await;
+    let (mut client, _) = cluster.create_session().await;
+    let host = leader(&cluster).await;
+    host.group.state().flush_memtable().await.unwrap();
+    call(&cluster, br#""deposit""#).await;
+    client.send(linearizable_query(0, br#""balance""#.to_vec())).await;
+    client.answer().await;
+    for number in 1..300 {
+        call(&cluster, br#"{"quorate.deliver":{}}"#).await;
+        client
+            .send(linearizable_query(number, format!(r#"{{"quorate.batch":{number}}}"#).into()))
+            .await;
+        client.answer().await;
+    }
+    for (commands, repeated) in [(1, 0), (0, 1)] {
+        let modules = host.group.modules();
+        let report = modules.dry_run(module(2), Mode::Auto, Vec::new(), Duration::from_secs(10));
+        let replay = report.await.unwrap().replay.unwrap();
+        let found = (replay.commands, replay.repeated, replay.queries, replay.differing);
+        assert_eq!(found, (commands, repeated, 1, 2), "{replay:?}");
+        host.group.state().flush_memtable().await.unwrap();
+    }
+}
