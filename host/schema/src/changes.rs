@@ -6,6 +6,7 @@
 
 mod comparison;
 mod examples;
+mod services;
 mod trial;
 
 use std::fmt;
@@ -98,6 +99,7 @@ impl Interface<'_> {
             }
             down.payloads(Kind::Request, &mut changes);
             down.errors(&mut changes);
+            services::messages(old_schema, new_schema, &mut changes);
             for (name, old) in &old_schema.jobs {
                 let Some(new) = new_schema.jobs.get(name) else {
                     changes.add("jobs", name, breaks("are gone"));

@@ -99,6 +99,10 @@ pub struct Schema {
     pub errors: Vec<NamedError>,
     /// The typed jobs, by name.
     pub jobs: BTreeMap<String, JobTypes>,
+    /// The messages that the module accepts, by name.
+    messages: BTreeMap<String, MessageType>,
+    /// The messages that it sends, by `SERVICE/NAME`.
+    outboxes: BTreeMap<String, MessageType>,
     /// The whole response or answer of single commands and queries.
     results: BTreeMap<(Kind, String), Type>,
     document: Value,
@@ -109,6 +113,27 @@ pub struct Schema {
 pub struct JobTypes {
     pub payload: Type,
     pub result: Type,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+struct MessageType {
+    ty: Type,
+    key: Option<Vec<String>>,
+    /// The services from which the module accepts the message.
+    senders: Vec<String>,
+}
+
+impl MessageType {
+    /// Parses an object with the schema of each message. Each name gets the `prefix`.
+    fn parse_all(messages: &Value, prefix: &str) -> BTreeMap<String, Self> {
+        let parse = |(name, schema): (&String, &Value)| {
+            let senders = schema["x-from"].as_array().into_iter().flatten();
+            let senders = senders.filter_map(Value::as_str).map(str::to_owned).collect();
+            let (ty, key) = (types::parse(schema), types::key_path(schema));
+            (format!("{prefix}{name}"), Self { ty, key, senders })
+        };
+        messages.as_object().into_iter().flatten().map(parse).collect()
+    }
 }
 
 /// A variant of a command or query that is an enum.
@@ -152,8 +177,13 @@ impl Schema {
             let result = types::parse(&document["job-results"][name]);
             (name.clone(), JobTypes { payload: types::parse(payload), result })
         });
+        let receivers = document["outboxes"].as_object().into_iter().flatten();
+        let outboxes = receivers
+            .flat_map(|(service, sent)| MessageType::parse_all(sent, &format!("{service}/")));
         Ok(Self {
             jobs: jobs.collect(),
+            messages: MessageType::parse_all(&document["messages"], ""),
+            outboxes: outboxes.collect(),
             errors: errors.map(NamedError::parse).collect::<Result<_, _>>()?,
             results: results.collect(),
             name: text("name")?,
@@ -229,6 +259,30 @@ impl Schema {
     /// Returns the queries by name. Empty if the query is not an enum.
     pub fn queries(&self) -> Vec<Operation<'_>> {
         self.operations(&self.query)
+    }
+
+    /// Returns true if the module accepts or sends messages.
+    pub fn has_messages(&self) -> bool {
+        !self.messages.is_empty() || !self.outboxes.is_empty()
+    }
+
+    /// Returns true if the module can be a partition: it has a key, a message or an outbox.
+    pub fn takes_a_place(&self) -> bool {
+        let has_key = |kind: Kind| {
+            types::key_path(&self.document[kind.name()]).is_some()
+                || self.operations(kind.of(self)).iter().any(|it| it.variant.key.is_some())
+        };
+        self.has_messages() || has_key(Kind::Command) || has_key(Kind::Query)
+    }
+
+    /// Returns the property names that lead from a whole command or query to its key, if it has one. `name` is that
+    /// of its variant.
+    pub fn path_to_key(&self, kind: Kind, name: Option<&str>) -> Option<Vec<String>> {
+        types::key_path(&self.document[kind.name()]).or_else(|| {
+            let (name, operations) = (name?, self.operations(kind.of(self)));
+            let key = operations.iter().find(|it| it.has_name(name))?.variant.key.as_ref()?;
+            Some([&[name.to_owned()], &key[..]].concat())
+        })
     }
 
     /// Returns true if visitors may send the query with this name. `None` stands for a query without one.

@@ -14,6 +14,7 @@ use quorate_core::module::{Export, Instance, Manifest, ModuleHash, ModuleReturn,
 use quorate_core::query;
 use quorate_core::records::{ActiveModule, MigrationDirection, MigrationPhase};
 use quorate_core::state::Fault;
+use quorate_gateway::place::StoredPlace;
 use quorate_runtime::drive::Instant;
 use quorate_schema::{Change, Converter, Interface, Kind, Schema};
 use quorate_trial::TrialState as _;
@@ -208,7 +209,14 @@ impl DryRun<'_> {
             schema: Schema::of_module(code).ok().flatten(),
             instance: RefCell::new(Ok(None)),
         });
-        let changes = old.interface().changes_to(&new.interface());
+        let mut changes = old.interface().changes_to(&new.interface());
+        let place = StoredPlace::read(&*self.deps.state.view())?;
+        if place.is_some_and(|place| place.count > 1)
+            && let (Some(old), Some(new)) = (&old.schema, &new.schema)
+        {
+            changes.extend(old.changes_for_partitions(new));
+            changes.sort_by_key(|change| change.impact);
+        }
         old.instance.into_inner()?;
         new.instance.into_inner()?;
         Ok(changes)
