@@ -181,6 +181,12 @@ pub enum ConnectError {
     /// The list of endpoints is empty.
     #[error("no endpoint given")]
     NoEndpoints,
+    /// A service has 1 to 64 partitions.
+    #[error("a service has 1 to 64 partitions, not {count}")]
+    InvalidPartitionCount {
+        /// The number of partitions in the list.
+        count: usize,
+    },
     /// An endpoint does not have the form `tcp://host:port`.
     #[error("endpoint {endpoint:?} does not have the form tcp://host:port")]
     InvalidEndpoint {

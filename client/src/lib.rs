@@ -28,7 +28,8 @@
 //!
 //! # Features
 //!
-//! - `typed`: calls with the Rust types of a module instead of bytes, and workers for its typed jobs.
+//! - `typed`: calls with the Rust types of a module instead of bytes, workers for its typed jobs, and a client
+//!   of a service with partitions.
 //! - `blocking`: a client for programs without an async runtime.
 //!
 //! # Simulation
@@ -46,6 +47,8 @@ mod compat;
 mod error;
 mod events;
 mod handlers;
+#[cfg(feature = "typed")]
+mod partitions;
 mod randomness;
 mod requests;
 mod session;
@@ -67,6 +70,8 @@ pub use error::{
 };
 pub use events::{ClientEvent, ClientEventKind, ClientEvents, MissedEvents};
 pub use handlers::{RequestHandlers, UnhandledRequest};
+#[cfg(feature = "typed")]
+pub use partitions::PartitionedClient;
 pub use quorate_protocol as protocol;
 /// CURVE keys for [`CurveTransport::new`].
 pub use quorate_zmtp::curve;

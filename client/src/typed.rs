@@ -24,6 +24,10 @@ pub enum TypedCallError {
         /// Error text of the codec.
         reason: String,
     },
+    /// The function has no key, so a [`PartitionedClient`](crate::PartitionedClient) cannot choose a partition.
+    /// Nothing was sent.
+    #[error("the function has no key; call it on one of `partitions()`")]
+    NoKey,
 }
 
 impl TypedCallError {

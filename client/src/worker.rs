@@ -4,13 +4,15 @@ use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use quorate_guest::__private::{JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON};
 use quorate_guest::{Error, JobAttempt, JobError, Payload, TypedJobs};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::partitions::{check_count, placed};
 use crate::{CallError, CallRejection, Client, ClientBuilder, ConnectError, NotAppliedReason};
 
 /// Time for which a report waits for a leader.
@@ -33,7 +35,9 @@ const RENEWALS_PER_LEASE: u32 = 3;
 /// ```
 #[must_use = "a worker does nothing until `run` is called"]
 pub struct Worker {
-    builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>,
+    /// Gets the number of the partition.
+    builder: Box<dyn Fn(u32) -> ClientBuilder + Send + Sync>,
+    partitions: u32,
     concurrency: usize,
     stop: Option<BoxFuture<'static, ()>>,
 }
@@ -41,10 +45,25 @@ pub struct Worker {
 impl Worker {
     /// Creates a worker. It calls `builder` for each of its sessions.
     pub fn new(builder: impl Fn() -> ClientBuilder + Send + Sync + 'static) -> Self {
-        Self { builder: Box::new(builder), concurrency: 1, stop: None }
+        Self { builder: Box::new(move |_| builder()), partitions: 1, concurrency: 1, stop: None }
     }
 
-    /// Sets the number of jobs that run at the same time, 1 by default.
+    /// Creates a worker for all partitions of a service. It calls `builder` for each of its sessions, with the number of
+    /// the partition, from 1 to `count`.
+    ///
+    /// ```
+    /// # use quorate_client::{Client, Worker};
+    /// let worker = Worker::partitioned(4, |number| Client::builder([format!("tcp://bank-{number}:7400")]));
+    /// ```
+    pub fn partitioned(
+        count: u32,
+        builder: impl Fn(u32) -> ClientBuilder + Send + Sync + 'static,
+    ) -> Self {
+        let builder = Box::new(move |partition| placed(builder(partition), partition, count));
+        Self { builder, partitions: count, concurrency: 1, stop: None }
+    }
+
+    /// Sets the number of jobs of each partition that run at the same time, 1 by default.
     ///
     /// # Panics
     /// Unless the number is from 1 to 32.
@@ -64,75 +83,109 @@ impl Worker {
     /// block. Its future is dropped if the worker loses the job.
     ///
     /// # Errors
-    /// [`ConnectError`] if a setting is invalid, or if the cluster refuses the worker.
+    /// [`ConnectError`] if a setting is invalid, or if a cluster refuses the worker. The running jobs of other
+    /// partitions are finished first.
     pub async fn run<J: Payload, R: Payload, F: Future<Output = Result<R, JobError>>>(
         self,
         jobs: &TypedJobs<J, R>,
         handler: impl Fn(J, JobAttempt) -> F,
     ) -> Result<(), ConnectError> {
-        let Self { builder, concurrency, stop } = self;
-        let (name, handles_signals) = (jobs.__names().0, stop.is_none());
-        let mut stop = stop.unwrap_or_else(|| signal().boxed());
-        loop {
-            let builder = builder().capability(WORK_ON, name).without_event_queue();
-            let client = tokio::select! {
-                client = builder.capability(SLOTS_CAPABILITY, concurrency.to_string()).connect() => client,
-                () = &mut stop => return Ok(()),
-            };
-            let client = match client {
-                Err(error @ ConnectError::TimedOut { .. }) => {
-                    tracing::warn!("{name}: {error}");
-                    continue;
-                }
-                client => client?,
-            };
-            let mut requests = client.requests().expect("this is the only receiver");
-            let mut running = FuturesUnordered::new();
-            let is_stopped = loop {
-                tokio::select! {
-                    biased;
-                    () = &mut stop => break true,
-                    Some(()) = running.next() => {}
-                    request = requests.next(), if running.len() < concurrency => {
-                        let Some(request) = request else { break false };
-                        if let Some((job, payload)) = jobs.__attempt(&request.payload) {
-                            running.push(attempt(&client, jobs, &handler, job, payload));
-                        }
-                        request.ack();
-                    }
-                }
-            };
-            if is_stopped {
-                // Jobs that arrive now are not started. Without renewals, they would lose an attempt.
-                let mut held = FuturesUnordered::new();
-                let hold = async {
-                    loop {
-                        tokio::select! {
-                            Some(request) = requests.next() => {
-                                let job = jobs.__attempt(&request.payload).map(|(job, _)| job);
-                                held.extend(job.map(|it| renew(&client, name, it.id, it.lease_seconds)));
-                                request.ack();
-                            }
-                            Some(_) = held.next() => {}
-                            else => break,
-                        }
-                    }
-                    std::future::pending::<()>().await;
-                };
-                tokio::select! {
-                    _ = running.count() => {}
-                    () = hold => {}
-                    () = signal(), if handles_signals => {}
-                }
-                drop(held);
-                // Other workers get the remaining jobs at once. If this fails, the session expires.
-                let _ = client.close().await;
-                return Ok(());
-            }
-            drop(running);
-            tracing::warn!("{name}: the session has ended, and other workers get its jobs");
-            sleep(RETRY_PAUSE).await;
+        let Self { builder, partitions, concurrency, stop } = self;
+        check_count(partitions as usize)?;
+        let handles_signals = stop.is_none();
+        let stopping = watch::Sender::new(false);
+        let stop = async {
+            stop.unwrap_or_else(|| signal().boxed()).await;
+            stopping.send_replace(true);
+            std::future::pending().await
+        };
+        let (builder, handler, stopping) = (&builder, &handler, &stopping);
+        let partitions = (1..=partitions).map(|partition| async move {
+            let mut stopped = stopping.subscribe();
+            let stop = async move { drop(stopped.wait_for(|it| *it).await) }.boxed();
+            let builder = || builder(partition);
+            let result = work(builder, concurrency, stop, handles_signals, jobs, handler).await;
+            stopping.send_replace(true);
+            result
+        });
+        let all = join_all(partitions);
+        tokio::select! {
+            biased;
+            never = stop => never,
+            results = all => results.into_iter().collect(),
         }
+    }
+}
+
+/// Runs the jobs of one cluster.
+async fn work<J: Payload, R: Payload, F: Future<Output = Result<R, JobError>>>(
+    builder: impl Fn() -> ClientBuilder,
+    concurrency: usize,
+    mut stop: BoxFuture<'static, ()>,
+    handles_signals: bool,
+    jobs: &TypedJobs<J, R>,
+    handler: &impl Fn(J, JobAttempt) -> F,
+) -> Result<(), ConnectError> {
+    let name = jobs.__names().0;
+    loop {
+        let builder = builder().capability(WORK_ON, name).without_event_queue();
+        let client = tokio::select! {
+            client = builder.capability(SLOTS_CAPABILITY, concurrency.to_string()).connect() => client,
+            () = &mut stop => return Ok(()),
+        };
+        let client = match client {
+            Err(error @ ConnectError::TimedOut { .. }) => {
+                tracing::warn!("{name}: {error}");
+                continue;
+            }
+            client => client?,
+        };
+        let mut requests = client.requests().expect("this is the only receiver");
+        let mut running = FuturesUnordered::new();
+        let is_stopped = loop {
+            tokio::select! {
+                biased;
+                () = &mut stop => break true,
+                Some(()) = running.next() => {}
+                request = requests.next(), if running.len() < concurrency => {
+                    let Some(request) = request else { break false };
+                    if let Some((job, payload)) = jobs.__attempt(&request.payload) {
+                        running.push(attempt(&client, jobs, handler, job, payload));
+                    }
+                    request.ack();
+                }
+            }
+        };
+        if is_stopped {
+            // Jobs that arrive now are not started. Without renewals, they would lose an attempt.
+            let mut held = FuturesUnordered::new();
+            let hold = async {
+                loop {
+                    tokio::select! {
+                        Some(request) = requests.next() => {
+                            let job = jobs.__attempt(&request.payload).map(|(job, _)| job);
+                            held.extend(job.map(|it| renew(&client, name, it.id, it.lease_seconds)));
+                            request.ack();
+                        }
+                        Some(_) = held.next() => {}
+                        else => break,
+                    }
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                _ = running.count() => {}
+                () = hold => {}
+                () = signal(), if handles_signals => {}
+            }
+            drop(held);
+            // Other workers get the remaining jobs at once. If this fails, the session expires.
+            let _ = client.close().await;
+            return Ok(());
+        }
+        drop(running);
+        tracing::warn!("{name}: the session has ended, and other workers get its jobs");
+        sleep(RETRY_PAUSE).await;
     }
 }
 

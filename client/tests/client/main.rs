@@ -4,6 +4,7 @@
 
 mod client;
 mod observation;
+mod partitions;
 mod support;
 mod transports;
 mod zmq;

@@ -1,0 +1,32 @@
+//! The choice of a partition.
+
+use quorate_client::{Client, ConnectError, PartitionedClient};
+use serde_json::Value;
+
+fn client(count: usize) -> Result<PartitionedClient, ConnectError> {
+    PartitionedClient::new((0..count).map(|_| Client::builder(["tcp://127.0.0.1:1"])))
+}
+
+#[tokio::test]
+async fn keys_go_to_the_partitions_of_the_golden_cases() {
+    let cases = include_str!("../../../guest-sdk/tests/golden/partitions.json");
+    let cases: Vec<Value> = serde_json::from_str(cases).unwrap();
+    assert!(!cases.is_empty());
+    for case in cases {
+        for (count, partition) in case["partitions"].as_object().unwrap() {
+            let client = client(count.parse().unwrap()).unwrap();
+            let expected = &client.partitions()[partition.as_u64().unwrap() as usize - 1];
+            assert!(
+                std::ptr::eq(client.for_key(case["key"].as_str().unwrap()), expected),
+                "{case}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn service_has_1_to_64_partitions() {
+    for count in [0, 65] {
+        assert_eq!(client(count).unwrap_err(), ConnectError::InvalidPartitionCount { count });
+    }
+}
