@@ -9,6 +9,8 @@ pub(crate) mod http;
 pub(crate) mod identity;
 pub(crate) mod keyed;
 pub(crate) mod leader;
+pub(crate) mod partitions;
+pub(crate) mod place;
 pub(crate) mod session;
 pub(crate) mod survey;
 pub(crate) mod topology;

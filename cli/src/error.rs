@@ -64,6 +64,14 @@ impl CliError {
         self
     }
 
+    /// Begins the first message with its subject, such as a partition.
+    pub(crate) fn about(mut self, subject: &str) -> Self {
+        if let Some(message) = self.0.messages.first_mut() {
+            message.text = format!("{subject}: {}", message.text);
+        }
+        self
+    }
+
     /// Appends the messages of another error. The exit code and the slug stay.
     pub(crate) fn and(mut self, other: Self) -> Self {
         self.0.messages.extend(other.0.messages);

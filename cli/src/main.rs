@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use clap::CommandFactory as _;
 use quorate_runtime::build::BuildInfo;
 
-use crate::client::online;
+use crate::client::{online, online_with_partitions};
 use crate::command_line::{Cli, Command};
 use crate::commands::*;
 use crate::error::Result;
@@ -56,13 +56,13 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Compile(args) => compile::run(args),
         Command::New(args) => new::run(args, options),
         Command::Module(command) => module::run(command, options),
-        Command::Call(args) => online(call::run(args, options), options),
-        Command::Query(args) => online(query::run(args, options), options),
+        Command::Call(args) => online_with_partitions(call::run(args, options), options),
+        Command::Query(args) => online_with_partitions(query::run(args, options), options),
         Command::Generate(args) => online(generate::run(args, options), options),
-        Command::Stream(args) => online(stream::run(args, options), options),
+        Command::Stream(args) => online_with_partitions(stream::run(args, options), options),
         Command::Watch(args) => online(compat::watch(args, options), options),
         Command::OldSkip(args) => online(compat::repair_skip(args, options), options),
-        Command::Work(args) => online(work::run(args, options), options),
+        Command::Work(args) => online_with_partitions(work::run(args, options), options),
         Command::Session(command) => session::run(command, options),
         Command::Cluster(command) => cluster::run(command, options),
         Command::Service(command) => service::run(command, options),

@@ -47,7 +47,7 @@ fn parse_hex(text: &str) -> Result<HexBytes, String> {
 }
 
 /// A payload in the form in which users write and read it.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum UserPayload {
     Json(Box<RawValue>),
     /// Shown in hexadecimal.

@@ -4,9 +4,10 @@ use clap::Args;
 use tokio::time::Instant;
 
 use super::credentials::SessionCredentials;
+use super::partitions::{any_schema, index_of, on_cluster};
 use super::session::Session;
 use super::topology::{DiscoveredTopology, discover, discover_members};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
 use crate::payload::by_name::{self, CallKind, active_schema};
 use crate::payload::converter::PayloadConverter;
@@ -24,8 +25,38 @@ pub(crate) struct CallArgs {
 }
 
 pub(crate) async fn list_names(kind: CallKind, options: &GlobalArgs, deadline: Instant) -> Result {
-    let topology = discover_members(options, deadline).await?;
-    by_name::list(&active_schema(&topology, deadline).await?, kind, options)
+    let schema = match &options.clusters()?[..] {
+        [_] => active_schema(&discover_members(options, deadline).await?, deadline).await?,
+        partitions => any_schema(partitions, deadline).await?,
+    };
+    by_name::list(&schema, kind, options)
+}
+
+/// Reads the payload as [`UserPayload::read`] does, and returns it with the cluster that its key leads to.
+pub(crate) async fn route(
+    args: &PayloadArgs,
+    kind: CallKind,
+    options: &GlobalArgs,
+    deadline: Instant,
+) -> Result<(GlobalArgs, Option<UserPayload>)> {
+    let (mut clusters, payload) = (options.clusters()?, UserPayload::read(args)?);
+    if clusters.len() == 1 {
+        return Ok((clusters.swap_remove(0), payload));
+    }
+    let schema = any_schema(&clusters, deadline).await?;
+    let payload = match payload {
+        Some(payload) => payload,
+        None => UserPayload::Json(by_name::to_json(&schema, kind, &args.arguments)?),
+    };
+    let json = match &payload {
+        UserPayload::Json(json) => json.get(),
+        UserPayload::Bytes(bytes) => str::from_utf8(bytes).map_err(|_| {
+            CliError::input("cannot choose a partition: the payload is not JSON")
+                .hint("choose one with --partition N")
+        })?,
+    };
+    let index = index_of(&schema, kind, json, clusters.len())?;
+    Ok((clusters.swap_remove(index), Some(payload)))
 }
 
 /// Converts the payload of the arguments to bytes. The second result is true if the user did not give
@@ -50,27 +81,32 @@ pub(crate) async fn to_bytes(
     Ok((bytes, is_json))
 }
 
-/// Runs a command or query in a new session, or in that of the arguments. Returns the log index and the
-/// answer.
+/// Runs a command or query in a new session at one cluster, or in that of the arguments. Returns the log index and
+/// the answer.
 pub(crate) async fn send(
     args: &CallArgs,
+    payload: Option<UserPayload>,
     kind: CallKind,
-    options: &GlobalArgs,
+    cluster: &GlobalArgs,
     deadline: Instant,
 ) -> Result<(u64, UserPayload)> {
-    let (session, payload, is_json) = open_session(args, kind, options, deadline).await?;
-    session.run(kind, payload, is_json, deadline).await
+    on_cluster(cluster, async {
+        let (session, payload, is_json) =
+            open_session(args, payload, kind, cluster, deadline).await?;
+        session.run(kind, payload, is_json, deadline).await
+    })
+    .await
 }
 
 /// Opens a session, or resumes that of the arguments. Also returns the payload as [`to_bytes`] does.
 pub(crate) async fn open_session(
     args: &CallArgs,
+    payload: Option<UserPayload>,
     kind: CallKind,
     options: &GlobalArgs,
     deadline: Instant,
 ) -> Result<(Session, Vec<u8>, bool)> {
     let credentials = SessionCredentials::read(args.session.as_deref())?;
-    let payload = UserPayload::read(&args.payload)?;
     let topology = discover(options, deadline).await?;
     let (payload, is_json) = to_bytes(&args.payload, payload, kind, &topology, deadline).await?;
     let session = match credentials {

@@ -56,7 +56,7 @@ impl SessionCredentials {
     }
 
     /// Makes the client resume this session instead of opening a new one.
-    pub(crate) fn resume(self, builder: ClientBuilder) -> ClientBuilder {
+    pub(crate) fn resume(&self, builder: ClientBuilder) -> ClientBuilder {
         builder.resume(self.session, self.secret)
     }
 }

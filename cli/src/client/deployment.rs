@@ -60,7 +60,7 @@ pub(crate) struct ActivationArgs {
 
 /// A deploy or rollback that is under way.
 pub(crate) struct Deployment<'a> {
-    args: &'a ActivationArgs,
+    pub(crate) args: &'a ActivationArgs,
     deadline: Instant,
     /// Argument for the migration or `quorate_init`.
     pub(crate) argument: Vec<u8>,
@@ -70,10 +70,18 @@ pub(crate) struct Deployment<'a> {
 
 impl<'a> Deployment<'a> {
     pub(crate) fn new(args: &'a ActivationArgs, options: &'a GlobalArgs) -> Result<Self> {
-        let argument = read_module_argument(args.argument.as_deref())?;
+        Ok(Self::with_argument(args, read_module_argument(args.argument.as_deref())?, options))
+    }
+
+    /// Begins the same deployment at another cluster, with time of its own.
+    pub(crate) fn for_cluster(&self, cluster: &'a GlobalArgs) -> Self {
+        Self::with_argument(self.args, self.argument.clone(), cluster)
+    }
+
+    fn with_argument(args: &'a ActivationArgs, argument: Vec<u8>, options: &'a GlobalArgs) -> Self {
         let deadline = Instant::now() + options.timeout + args.wait;
         let leader = LeaderClient::new(options, deadline);
-        Ok(Self { args, deadline, argument, leader, progress: Progress::new(options) })
+        Self { args, deadline, argument, leader, progress: Progress::new(options) }
     }
 
     pub(crate) async fn overview(&mut self) -> Result<ModuleOverview> {
@@ -99,17 +107,43 @@ impl<'a> Deployment<'a> {
         mode: Mode,
         expected: Option<String>,
     ) -> Result<DeployOutput> {
+        let output = self.store(code).await?;
+        self.activate(mode, expected, output).await
+    }
+
+    /// Does all that [`Deployment::deploy`] does before the activation.
+    pub(crate) async fn check_only(
+        &mut self,
+        code: &Bytes,
+        mode: Mode,
+        expected: Option<String>,
+    ) -> Result<()> {
+        let (output, request) = (self.store(code).await?, self.request(mode, expected));
+        self.check(&output, &request, Instant::now() + self.args.wait).await.map(drop)
+    }
+
+    async fn store(&mut self, code: &Bytes) -> Result<DeployOutput> {
         let hash = hash_of(code).to_string();
         let uploaded = self.upload(code, &hash).await?;
-        let output = DeployOutput {
+        Ok(DeployOutput {
             name: uploaded.name,
             version: uploaded.version,
             state_version: uploaded.state_version,
             hash,
             chunks_sent: Some(uploaded.stored),
             ..DeployOutput::default()
-        };
-        self.activate(mode, expected, output).await
+        })
+    }
+
+    fn request(&self, mode: Mode, expected: Option<String>) -> ActivationOptions {
+        ActivationOptions {
+            mode,
+            expected,
+            force: self.args.force,
+            argument: (!self.argument.is_empty()).then(|| hex::encode(&self.argument)),
+            accept: self.args.accept.clone(),
+            ..ActivationOptions::default()
+        }
     }
 
     /// Refuses a module that would break the clients of the active one, or that does not keep the data,
@@ -180,14 +214,7 @@ impl<'a> Deployment<'a> {
         expected: Option<String>,
         mut output: DeployOutput,
     ) -> Result<DeployOutput> {
-        let request = ActivationOptions {
-            mode,
-            expected,
-            force: self.args.force,
-            argument: (!self.argument.is_empty()).then(|| hex::encode(&self.argument)),
-            accept: self.args.accept.clone(),
-            ..ActivationOptions::default()
-        };
+        let request = self.request(mode, expected);
         let deadline = Instant::now() + self.args.wait;
         output.changes = self.check(&output, &request, deadline).await?;
         let unconfirmed = UnconfirmedPolicy::RetryThenUnknown(

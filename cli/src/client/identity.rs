@@ -89,7 +89,7 @@ pub(crate) fn check_operator() -> Result<(), ErrorBody> {
         None => Err(not_allowed(
             format!("{} is the identity of a client, but this needs an operator", folder.display()),
             "`quorate identity operator` generates one. For a client, `quorate call` and\n\
-             `quorate query` take only --hex or --file",
+             `quorate query` take only --hex or --file, unless the module's codec is JSON",
         )),
         Some(tls) if seconds_left(tls) == Some(0) => {
             let file = folder.join(quorate_node::identity::CERTIFICATE);

@@ -8,6 +8,8 @@ use quorate_protocol::v2::{ClientMessage, KeyLifetime, Outcome, ServerMessage};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, timeout_at};
 
+use super::identity;
+use super::partitions::describe;
 use super::session::{application_error, attempt_timeout, trap_error};
 use super::topology::{connect, discover};
 use crate::error::{CliError, Result, Slug};
@@ -44,11 +46,15 @@ impl KeyedConnection {
         deadline: Instant,
     ) -> Result<Self> {
         let topology = discover(options, deadline).await?;
-        let overview = topology.request(deadline, async |admin| admin.modules().await).await?;
-        let mut module = [0; 32];
-        hex::decode_to_slice(overview.active.unwrap_or_default(), &mut module)
-            .map_err(|_| not_now("no module is active yet"))?;
         let endpoints = topology.session_endpoints(options.endpoints());
+        let mut module = [0; 32];
+        if identity::check_operator().is_ok() {
+            let overview = topology.request(deadline, async |admin| admin.modules().await).await?;
+            hex::decode_to_slice(overview.active.unwrap_or_default(), &mut module)
+                .map_err(|_| not_now("no module is active yet"))?;
+        } else {
+            module = describe(endpoints.clone(), deadline).await?.0.module;
+        }
         let connecting = connect(&endpoints[failures % endpoints.len()]);
         let connection = timeout_at(Instant::now() + attempt_timeout(deadline), connecting).await;
         let connection =
@@ -64,14 +70,25 @@ impl KeyedConnection {
         deadline: Instant,
     ) -> Result<Vec<u8>> {
         let command = UserPayload::Json(json.to_owned());
+        let payload = self.converter.to_bytes(PayloadKind::Command, command, deadline).await?;
+        self.frame(key, digest(json.get()), payload)
+    }
+
+    /// Like [`Self::encode`], for a command that needs no conversion.
+    pub(super) fn frame(
+        &self,
+        key: [u8; 16],
+        fingerprint: [u8; 16],
+        payload: Vec<u8>,
+    ) -> Result<Vec<u8>> {
         let message = ClientMessage::KeyedCommand {
             correlation: 1,
             key,
             lifetime: KeyLifetime::Hours,
-            fingerprint: digest(json.get()),
+            fingerprint,
             module: self.module,
             session: None,
-            payload: self.converter.to_bytes(PayloadKind::Command, command, deadline).await?,
+            payload,
         };
         message.encode().map_err(|error| CliError::input(error.to_string()))
     }

@@ -8,11 +8,13 @@ use quorate_client::{
     SessionEndReason,
 };
 use quorate_core::module::Trap;
+use quorate_gateway::place::{ExpectedPlace, PLACE_CAPABILITY, WRONG_PLACE};
 use quorate_protocol::v2::RejectReason;
 use tokio::time::Instant;
 
 use super::credentials::SessionCredentials;
 use super::identity;
+use super::partitions::{expected_place, wrong_place};
 use super::topology::DiscoveredTopology;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
@@ -36,20 +38,36 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Opens a new session. Waits for a leader if there is none.
+    /// Opens a new session. Waits for a leader if there is none. The leader checks the place of a service.
     pub(crate) async fn open(
         options: &GlobalArgs,
         topology: &DiscoveredTopology,
         deadline: Instant,
-        configure: impl FnOnce(ClientBuilder) -> ClientBuilder,
+        configure: impl Fn(ClientBuilder) -> ClientBuilder,
     ) -> Result<Self> {
-        let left = time_left(deadline);
-        let builder = identity::client(topology.session_endpoints(options.endpoints()))
-            .session_timeout(SESSION_TIMEOUT)
-            .connect_timeout(left)
-            .attempt_timeout(attempt_timeout(deadline))
-            .call_timeout(left);
-        let client = configure(builder).connect().await;
+        let connect = async |place: Option<ExpectedPlace>| {
+            let left = time_left(deadline);
+            let mut builder = identity::client(topology.session_endpoints(options.endpoints()))
+                .session_timeout(SESSION_TIMEOUT)
+                .connect_timeout(left)
+                .attempt_timeout(attempt_timeout(deadline))
+                .call_timeout(left);
+            if let Some(place) = place {
+                builder = builder.capability(PLACE_CAPABILITY, place.to_string());
+            }
+            configure(builder).connect().await
+        };
+        let place = expected_place(options);
+        let client = match connect(place).await {
+            // A release without partitions refuses the capability.
+            Err(ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } })
+                if place.is_some_and(|place| place.count == 1)
+                    && message.ends_with("which is reserved") =>
+            {
+                connect(None).await
+            }
+            client => client,
+        };
         let client = client.map_err(|error| connect_error(&error, topology))?;
         Ok(Self { client, converter: PayloadConverter::new(topology), is_resumed: false })
     }
@@ -168,6 +186,13 @@ pub(crate) async fn call_error(
         CallError::Rejected { rejection: CallRejection::Application { code, payload }, .. } => {
             application_error(converter, code, payload, deadline).await
         }
+        other => failed_call(other),
+    }
+}
+
+/// Converts the error of a call that had no effect, and that the module has not answered.
+pub(super) fn failed_call(error: CallError) -> CliError {
+    match error {
         CallError::Rejected { rejection: CallRejection::Trapped { code }, .. } => trap_error(code),
         CallError::Rejected { rejection, .. } => {
             CliError::new(Exit::REFUSED, Slug::NotApplied, rejection.to_string())
@@ -203,11 +228,12 @@ pub(super) async fn application_error(
 ) -> CliError {
     let json = converter.to_json(PayloadKind::Error, &payload, None, deadline).await;
     let named = serde_json::from_slice::<NamedError>(&payload).ok();
-    let named = named.map(|NamedError { error, fields }| format!(" ({error} {fields})"));
+    let own_message = named.as_ref().and_then(|named| named.message.clone());
+    let named = named.map(|NamedError { error, fields, .. }| format!(" ({error} {fields})"));
     let message = match json {
         // Usually a text.
         Ok(json) => serde_json::from_str(json.get()).unwrap_or_else(|_| json.get().to_owned()),
-        Err(_) => text_or_hex(payload),
+        Err(_) => own_message.unwrap_or_else(|| text_or_hex(payload)),
     };
     let text = format!("the module returned error {code}: {message}{}", named.unwrap_or_default());
     CliError::new(Exit::REFUSED, Slug::ApplicationError, text).hint("the command changed nothing")
@@ -252,8 +278,9 @@ fn connect_error(error: &ConnectError, topology: &DiscoveredTopology) -> CliErro
             };
             CliError::new(Exit::UNREACHABLE, slug, text).hint(hint)
         }
-        ConnectError::NoSession { end: SessionEndReason::Refused { .. } } => {
-            CliError::new(Exit::REFUSED, Slug::SessionRefused, error.to_string())
+        ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } } => {
+            let refused = || CliError::new(Exit::REFUSED, Slug::SessionRefused, error.to_string());
+            message.strip_prefix(WRONG_PLACE).map_or_else(refused, wrong_place)
         }
         ConnectError::NoEndpoints
         | ConnectError::InvalidEndpoint { .. }
@@ -267,5 +294,6 @@ fn connect_error(error: &ConnectError, topology: &DiscoveredTopology) -> CliErro
 #[derive(serde::Deserialize)]
 struct NamedError {
     error: String,
+    message: Option<String>,
     fields: Box<serde_json::value::RawValue>,
 }

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use tokio::time::Instant;
 
 use self::lines::{ImportOutput, Lines};
-use crate::client::call::{CallArgs, list_names, send};
+use crate::client::call::{CallArgs, list_names, route, send};
 use crate::error::Result;
 use crate::options::GlobalArgs;
 use crate::payload::by_name::CallKind;
@@ -21,6 +21,9 @@ pub(crate) const HELP: &str = "\
 With --lines, the commands are applied in order, up to the first refusal, and --timeout is for each.
 After an interruption or a correction, run it again, without --from-line: it applies no line twice
 (docs/run/data.md).
+
+In a service with partitions, each command goes to the partition of its key. A command without a key
+needs --partition.
 
 Examples:
   quorate call
@@ -73,7 +76,8 @@ pub(crate) async fn run(args: &CommandArgs, options: &GlobalArgs) -> Result {
     if args.payload.is_empty() {
         return list_names(CallKind::Command, options, deadline).await;
     }
-    let (index, response) = send(args, CallKind::Command, options, deadline).await?;
+    let (cluster, payload) = route(&args.payload, CallKind::Command, options, deadline).await?;
+    let (index, response) = send(args, payload, CallKind::Command, &cluster, deadline).await?;
     let output = CommandOutput {
         outcome: "applied",
         commit_index: index.to_string(),

@@ -159,7 +159,7 @@ async fn new(args: &SessionNewArgs, options: &GlobalArgs) -> Result {
     }
     let topology = discover(options, deadline).await?;
     let session = Session::open(options, &topology, deadline, |mut builder| {
-        for (key, value) in capabilities {
+        for (&key, &value) in &capabilities {
             builder = builder.capability(key, value);
         }
         builder.session_timeout(args.session_timeout)

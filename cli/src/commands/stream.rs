@@ -10,13 +10,15 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
-use crate::client::call::{CallArgs, list_names, open_session};
+use crate::client::call::{CallArgs, list_names, open_session, route};
 use crate::client::credentials::SessionCredentials;
+use crate::client::partitions::on_cluster;
 use crate::client::session::{Session, call_error};
 use crate::client::topology::discover;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::{Format, GlobalArgs};
+use crate::payload::UserPayload;
 use crate::payload::by_name::CallKind;
 use crate::terminal::escape::one_line;
 use crate::terminal::output::{print, print_json};
@@ -50,13 +52,32 @@ pub(crate) async fn print_with(
     print: PrintRequest,
     options: &GlobalArgs,
 ) -> Result {
-    let credentials = SessionCredentials::read(args.session.as_deref())?;
     let deadline = Instant::now() + options.timeout;
+    if args.payload.is_empty() && args.session.is_some() {
+        options.check_one_cluster()?;
+    }
+    let (cluster, payload) = if args.payload.is_empty() {
+        (options.clone(), None)
+    } else {
+        route(&args.payload, CallKind::Command, options, deadline).await?
+    };
+    on_cluster(&cluster, stream(args, payload, waiting, print, &cluster, deadline)).await
+}
+
+async fn stream(
+    args: &CallArgs,
+    payload: Option<UserPayload>,
+    waiting: &str,
+    print: PrintRequest,
+    options: &GlobalArgs,
+    deadline: Instant,
+) -> Result {
+    let credentials = SessionCredentials::read(args.session.as_deref())?;
     let mut signals = Signals::new()?;
     let (session, command) = match (args.payload.is_empty(), credentials) {
         (false, _) => {
             let (session, command, _) =
-                open_session(args, CallKind::Command, options, deadline).await?;
+                open_session(args, payload, CallKind::Command, options, deadline).await?;
             (session, Some(command))
         }
         (true, Some(credentials)) => {

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use futures::future::{join_all, try_join_all};
 use hyper::Uri;
 use quorate_admin_api::PayloadKind;
 use quorate_client::{CallError, CallRejection, Client, ConnectionState, ServerRequests};
@@ -27,6 +28,7 @@ use tokio::time::{Instant, timeout_at};
 use self::job::{Job, JobOutcome, JobReport, JobRunner, NOT_ASSIGNED};
 use self::webhook::Webhook;
 use crate::client::identity;
+use crate::client::partitions::on_cluster;
 use crate::client::session::{Session, call_error};
 use crate::client::topology::{discover, discover_members};
 use crate::compat::OldJob;
@@ -51,6 +53,9 @@ result. If it fails, the job is tried again.
 --post sends the payload as a webhook, with the header Idempotency-Key. It is signed as in Standard
 Webhooks, with the secret in QUORATE_WEBHOOK_SECRET. The body of a response with status 2xx is the
 result. After 410 the job has failed, and after any other status it is tried again.
+
+In a service with partitions, the worker serves all of them, and --jobs is for each. Job numbers
+repeat among partitions, so CMD also gets QUORATE_JOB_PARTITION.
 
 After Ctrl-C or SIGTERM, running commands get SIGTERM and have 5 s to end. Unfinished jobs go to
 other workers.
@@ -127,20 +132,58 @@ enum SessionEnd {
 pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
     check_capabilities(args)?;
     let webhook = args.post.clone().map(Webhook::new).transpose()?;
-    let mut signals = Signals::new()?;
-    let checked_session = async {
-        match &args.name {
-            Some(name) => check_jobs(name, options).await?,
-            None => check_module(options).await?,
-        }
-        open_session(args, options).await
-    };
-    let mut session = tokio::select! {
-        session = checked_session => session?,
-        exit = signals.next() => return Ok(exit),
+    let clusters = options.clusters()?;
+    // Each of them receives every signal.
+    let mut signals = clusters.iter().map(|_| Signals::new()).collect::<Result<Vec<_>>>()?;
+    let sessions = tokio::select! {
+        sessions = first_sessions(args, &clusters) => sessions?,
+        exit = signals[0].next() => return Ok(exit),
     };
     eprintln!("waiting for jobs - press Ctrl+C to stop");
+    let workers =
+        clusters.iter().zip(sessions).zip(signals).map(|((cluster, session), signals)| {
+            on_cluster(cluster, serve(session, args, webhook.clone(), cluster, signals))
+        });
+    Ok(try_join_all(workers).await?[0])
+}
+
+/// Checks the module of each cluster, and opens a session there. A partition that is down has none, so that the
+/// others are served meanwhile.
+async fn first_sessions(args: &WorkArgs, clusters: &[GlobalArgs]) -> Result<Vec<Option<Session>>> {
+    let sessions = clusters.iter().map(|cluster| {
+        on_cluster(cluster, async move {
+            match &args.name {
+                Some(name) => check_jobs(name, cluster).await?,
+                None => check_module(cluster).await?,
+            }
+            open_session(args, cluster).await
+        })
+    });
+    let sessions = join_all(sessions).await;
+    let is_any_open = sessions.iter().any(|session| session.is_ok());
+    let mut errors = sessions.iter().filter_map(|session| session.as_ref().err());
+    let error = errors.find(|error| !is_any_open || error.exit() != Exit::UNREACHABLE).cloned();
+    let Some(error) = error else { return Ok(sessions.into_iter().map(Result::ok).collect()) };
+    join_all(sessions.into_iter().flatten().map(Session::close)).await;
+    Err(error)
+}
+
+/// Runs the jobs of one cluster, until a signal comes.
+async fn serve(
+    mut first: Option<Session>,
+    args: &WorkArgs,
+    webhook: Option<Webhook>,
+    options: &GlobalArgs,
+    mut signals: Signals,
+) -> Result {
     loop {
+        let session = match first.take() {
+            Some(session) => session,
+            None => tokio::select! {
+                session = reopen_session(args, options) => session,
+                exit = signals.next() => return Ok(exit),
+            },
+        };
         match run_jobs(&session.client, args, webhook.clone(), options, &mut signals).await {
             Ok(SessionEnd::Signal(exit)) => {
                 // This gives unfinished jobs to other workers at once.
@@ -156,10 +199,6 @@ pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
                 return Err(error);
             }
         }
-        session = tokio::select! {
-            session = reopen_session(args, options) => session,
-            exit = signals.next() => return Ok(exit),
-        };
     }
 }
 
@@ -194,7 +233,7 @@ async fn open_session(args: &WorkArgs, options: &GlobalArgs) -> Result<Session> 
 /// Retries until it succeeds.
 async fn reopen_session(args: &WorkArgs, options: &GlobalArgs) -> Session {
     loop {
-        match open_session(args, options).await {
+        match on_cluster(options, open_session(args, options)).await {
             Ok(session) => return session,
             Err(error) => error.report(options.output, options.is_colored()),
         }
@@ -272,6 +311,7 @@ async fn run_jobs(
         format: options.output,
         stopped,
     });
+    let partition = options.place().filter(|place| place.count > 1).map(|place| place.partition);
     // Dropping the set kills the commands that still run.
     let mut running = JoinSet::new();
     loop {
@@ -285,7 +325,7 @@ async fn run_jobs(
                 return Ok(SessionEnd::Signal(exit));
             }
             job = next_job(&mut requests), if running.len() < args.jobs as usize => match job? {
-                Some(job) => drop(running.spawn(Arc::clone(&runner).run(job))),
+                Some(job) => drop(running.spawn(Arc::clone(&runner).run(job.of(partition)))),
                 None => return Ok(SessionEnd::Lost),
             },
             Some(report) = running.join_next() => print_report(report, options)?,

@@ -94,6 +94,7 @@ slugs! {
     ToolchainMissing = "toolchain-missing",
     NotAnError = "unknown-slug",
     Unreachable = "unreachable",
+    WrongPlace = "wrong-place",
 }
 
 pub(crate) fn page_of(slug: Slug) -> Option<&'static str> {

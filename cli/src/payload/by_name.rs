@@ -9,8 +9,11 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
+use crate::client::identity;
+use crate::client::partitions::describe;
 use crate::client::topology::DiscoveredTopology;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
 
@@ -75,8 +78,23 @@ pub(crate) async fn active_schema(
     topology: &DiscoveredTopology,
     deadline: Instant,
 ) -> Result<Schema> {
+    if identity::check_operator().is_err() {
+        return described_schema(topology, deadline).await;
+    }
     let json = topology.request(deadline, async |admin| admin.module_schema(None).await).await?;
     Schema::parse(&json).map_err(|error| CliError::host(error.to_string()))
+}
+
+/// Like [`active_schema`], but without the admin API.
+pub(crate) async fn described_schema(
+    topology: &DiscoveredTopology,
+    deadline: Instant,
+) -> Result<Schema> {
+    let schema = describe(topology.all_endpoints(Vec::new()), deadline).await?.0.schema;
+    let schema = schema.ok_or_else(|| {
+        CliError::new(Exit::REFUSED, Slug::NoSchema, "the active module has no schema")
+    })?;
+    Schema::parse(schema.to_string().as_bytes()).map_err(|error| CliError::host(error.to_string()))
 }
 
 #[derive(Debug, Serialize)]

@@ -6,12 +6,15 @@ use std::time::Duration;
 use hyper::StatusCode;
 use quorate_admin_api::{ConversionRequest, ConversionResponse, ErrorCode, PayloadKind};
 use serde_json::value::RawValue;
+use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::UserPayload;
 use crate::client::admin_api::AdminClient;
 use crate::client::any_node::{ADMIN_HINT, NodeError, first_answer};
 use crate::client::http::RequestError;
+use crate::client::identity;
+use crate::client::partitions::describe;
 use crate::client::topology::DiscoveredTopology;
 use crate::error::{CliError, Result, Slug, is_too_old};
 use crate::exit_code::Exit;
@@ -23,11 +26,25 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(crate) struct PayloadConverter {
     admins: Vec<String>,
+    /// Client endpoints. Empty if the identity can use the admin API.
+    endpoints: Vec<String>,
+    has_json_codec: OnceCell<bool>,
 }
 
 impl PayloadConverter {
     pub(crate) fn new(topology: &DiscoveredTopology) -> Self {
-        Self { admins: topology.admins() }
+        let is_client = identity::check_operator().is_err();
+        let endpoints = if is_client { topology.all_endpoints(Vec::new()) } else { Vec::new() };
+        Self { admins: topology.admins(), endpoints, has_json_codec: OnceCell::new() }
+    }
+
+    /// Returns true if the identity of a client cannot ask for conversions, and the module needs none.
+    async fn skips_conversion(&self, deadline: Instant) -> bool {
+        let ask = || async {
+            let description = describe(self.endpoints.clone(), deadline).await;
+            description.is_ok_and(|(description, _)| description.codec == "json")
+        };
+        !self.endpoints.is_empty() && *self.has_json_codec.get_or_init(ask).await
     }
 
     pub(crate) async fn to_bytes(
@@ -40,6 +57,9 @@ impl PayloadConverter {
             UserPayload::Bytes(bytes) => return Ok(bytes),
             UserPayload::Json(json) => json,
         };
+        if self.skips_conversion(deadline).await {
+            return Ok(json.get().into());
+        }
         let request = ConversionRequest { kind, json: Some(json), payload: None, index: None };
         let response = self.convert(&request, deadline).await?;
         response
@@ -58,6 +78,12 @@ impl PayloadConverter {
         index: Option<u64>,
         deadline: Instant,
     ) -> Result<Box<RawValue>> {
+        if !matches!(kind, PayloadKind::Error)
+            && self.skips_conversion(deadline).await
+            && let Ok(json) = serde_json::from_slice(payload)
+        {
+            return Ok(json);
+        }
         let request =
             ConversionRequest { kind, json: None, payload: Some(hex::encode(payload)), index };
         self.convert(&request, deadline).await?.json.ok_or_else(incomplete_response)
@@ -167,7 +193,8 @@ mod tests {
     }
 
     async fn convert_at(admins: Vec<String>) -> Result<String> {
-        let converter = PayloadConverter { admins };
+        let converter =
+            PayloadConverter { admins, endpoints: Vec::new(), has_json_codec: OnceCell::new() };
         let deadline = Instant::now() + Duration::from_secs(8);
         let json = converter.to_json(PayloadKind::Request, &[7], None, deadline).await?;
         Ok(json.get().to_owned())

@@ -13,6 +13,7 @@ mod library;
 mod lines;
 mod messages;
 mod modules;
+mod partitions;
 mod s3;
 mod services;
 mod templates;

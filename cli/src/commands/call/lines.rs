@@ -4,17 +4,20 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use quorate_admin_api::ActivationKindInfo;
+use quorate_admin_api::{ActivationKindInfo, rfc3339};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
 
 use super::journal::{ImportState, Journal, states_in};
+use crate::client::identity;
 use crate::client::keyed::{KeyedConnection, KeyedOutcome, digest};
+use crate::client::partitions::{any_schema, check_place, describe, index_of, on_cluster};
 use crate::client::topology::discover;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
+use crate::payload::by_name::CallKind;
 use crate::terminal::input;
 use crate::terminal::progress::Progress;
 
@@ -36,6 +39,17 @@ pub(crate) struct ImportOutput {
     pub(crate) applied: usize,
     /// Commands that an earlier run has applied, or that precede `--from-line`.
     pub(crate) skipped: usize,
+}
+
+/// The part of an import that goes to one cluster. Each partition has its own journal, because it can be restored or
+/// reinstalled alone.
+struct Target {
+    journal: Journal,
+    /// The log index before the import.
+    first_index: u64,
+    connection: Option<KeyedConnection>,
+    /// The number of its commands that the import has passed.
+    passed: usize,
 }
 
 impl Lines {
@@ -68,56 +82,86 @@ impl Lines {
         directory: Option<&Path>,
         options: &GlobalArgs,
     ) -> Result<ImportOutput> {
-        let (mut journal, first_index) = self.open_journal(from, directory, options).await?;
-        let (progress, mut connection, mut applied) = (Progress::new(options), None, 0);
+        let clusters = options.clusters()?;
+        let routes = self.routes(&clusters, options).await?;
+        let mut targets = Vec::new();
+        for (index, cluster) in clusters.iter().enumerate() {
+            let own = self.commands.iter().zip(&routes).filter(|(_, route)| **route == index);
+            let own: Vec<_> = own.map(|((line, json), _)| (*line, json.get())).collect();
+            targets.push(on_cluster(cluster, self.target(&own, from, directory, cluster)).await?);
+        }
+        let (progress, mut applied, mut failure) = (Progress::new(options), 0, None);
         progress.begin(self.commands.len() as u64, "sending commands");
-        let mut failure = None;
-        for (line, json) in &self.commands[journal.state.done..] {
-            progress.set_position(journal.state.done as u64);
-            match send(json, &mut journal, &mut connection, options).await {
-                Ok(index) => applied += usize::from(index > first_index),
+        for (position, ((line, json), &route)) in self.commands.iter().zip(&routes).enumerate() {
+            let (cluster, Target { journal, first_index, connection, passed }) =
+                (&clusters[route], &mut targets[route]);
+            *passed += 1;
+            if *passed <= journal.state.done {
+                continue;
+            }
+            progress.set_position(position as u64);
+            match on_cluster(cluster, send(json, journal, connection, cluster)).await {
+                Ok(index) => applied += usize::from(index > *first_index),
                 Err(error) => {
                     let is_pending = journal.state.pending.is_some();
                     failure = Some(self.stopped_at(*line, &error, is_pending, from));
                     break;
                 }
             }
+            // The next command for this cluster would save the journal, but it may come much later.
+            if routes.get(position + 1) != Some(&route) {
+                journal.save()?;
+            }
         }
         progress.end();
-        journal.save()?;
+        targets.iter().try_for_each(|target| target.journal.save())?;
         let output = ImportOutput { applied, skipped: self.commands.len() - applied };
         failure.map_or(Ok(output), Err)
     }
 
-    /// Also returns the log index before the import.
-    async fn open_journal(
+    /// Returns the index of the cluster of each command.
+    async fn routes(&self, clusters: &[GlobalArgs], options: &GlobalArgs) -> Result<Vec<usize>> {
+        if clusters.len() == 1 {
+            return Ok(vec![0; self.commands.len()]);
+        }
+        let schema = any_schema(clusters, Instant::now() + options.timeout).await?;
+        let route = |(line, json): &(usize, Box<RawValue>)| {
+            index_of(&schema, CallKind::Command, json.get(), clusters.len()).map_err(|error| {
+                error.about(&format!("line {line} of {}", self.name)).hint(
+                    "nothing was sent; commands without a key need a file of their own, and --partition",
+                )
+            })
+        };
+        self.commands.iter().map(route).collect()
+    }
+
+    /// Opens the journal of a cluster, whose commands are `own`.
+    async fn target(
         &self,
+        own: &[(usize, &str)],
         from: Option<usize>,
         directory: Option<&Path>,
         options: &GlobalArgs,
-    ) -> Result<(Journal, u64)> {
+    ) -> Result<Target> {
         let last = self.commands.last().map_or(0, |(line, _)| *line);
         if from.is_some_and(|from| !(1..=last + 1).contains(&from)) {
             return Err(CliError::input(format!("--from-line must be 1 to {}", last + 1)));
         }
         let deadline = Instant::now() + options.timeout;
-        let topology = discover(options, deadline).await?;
-        let status = topology.request(deadline, async |admin| admin.status().await).await?;
-        let overview = topology.request(deadline, async |admin| admin.modules().await).await?;
-        let unformed =
-            || CliError::new(Exit::UNREACHABLE, Slug::NoLeader, "the cluster is not formed yet");
-        let (cluster, origin) =
-            (status.cluster_id.ok_or_else(unformed)?, hex::encode(digest(&self.origin)));
+        check_place(options, deadline).await?;
+        let History { cluster, applied_index, activations } =
+            History::of(options, deadline).await?;
+        let origin = hex::encode(digest(&self.origin));
         let directory = directory.map_or_else(state_directory, |it| Ok(it.to_owned()))?;
         let prefix = format!("import-{origin}-");
         let mut journal =
             Journal::open(directory.join(format!("{prefix}{cluster}.json")), from.is_some())?;
 
-        let reinstall =
-            overview.history.iter().rfind(|it| it.activation_kind == ActivationKindInfo::Reinstall);
-        let reinstalled = reinstall.map_or(0, |it| it.index);
-        let kept = overview.history.iter().filter(|it| it.index >= reinstalled);
-        let mut activations: Vec<_> = kept.map(|it| format!("{} {}", it.index, it.time)).collect();
+        let reinstall = activations.iter().rfind(|(_, _, is_reinstall)| *is_reinstall);
+        let reinstalled = reinstall.map_or(0, |(index, ..)| *index);
+        let kept = activations.iter().filter(|(index, ..)| *index >= reinstalled);
+        let mut activations: Vec<_> =
+            kept.map(|(index, time, _)| format!("{index} {time}")).collect();
         // A restored cluster has another id, and an unknown part of the lines.
         let is_inherited = |other: ImportState| activations.contains(&other.activation);
         if journal.state.id.is_empty()
@@ -128,7 +172,7 @@ impl Lines {
                 format!("{} was sent to the cluster from which this one was restored", self.name);
             return Err(CliError::input(text).hint(FROM_LINE_HINT));
         }
-        let texts = || self.commands.iter().map(|(_, json)| json.get());
+        let texts = || own.iter().map(|(_, json)| *json);
         // A reinstallation has deleted the data of earlier runs.
         if journal.state.id.is_empty() || reinstalled > journal.state.reinstalled {
             // Equal commands get equal idempotency keys on any machine, unless the user asks to send them again.
@@ -136,8 +180,8 @@ impl Lines {
             let id = texts().fold(salt, |id, text| hex::encode(digest(&format!("{id} {text}"))));
             let activation = activations.pop().unwrap_or_default();
             journal.state = ImportState { id, reinstalled, activation, ..ImportState::default() };
-            for (_, json) in self.commands.iter().take_while(|(line, _)| Some(*line) < from) {
-                journal.advance(json.get());
+            for (_, json) in own.iter().take_while(|(line, _)| Some(*line) < from) {
+                journal.advance(json);
             }
         }
         if !journal.matches(texts()) {
@@ -149,7 +193,7 @@ impl Lines {
             return Err(CliError::input(text).hint(FROM_LINE_HINT));
         }
         journal.save()?;
-        Ok((journal, overview.applied_index))
+        Ok(Target { journal, first_index: applied_index, connection: None, passed: 0 })
     }
 
     fn stopped_at(
@@ -177,6 +221,43 @@ impl Lines {
             CliError::new(exit, slug, text)
                 .hint(format!("{same} continues at this line, and {skip} behind it"))
         }
+    }
+}
+
+/// The facts that tell whether a cluster still has the data of an earlier run.
+struct History {
+    cluster: String,
+    applied_index: u64,
+    /// The index and the time of each activation, and whether it has deleted the data.
+    activations: Vec<(u64, String, bool)>,
+}
+
+impl History {
+    async fn of(options: &GlobalArgs, deadline: Instant) -> Result<Self> {
+        let topology = discover(options, deadline).await?;
+        if identity::check_operator().is_err() {
+            let endpoints = topology.session_endpoints(options.endpoints());
+            let (description, applied_index) = describe(endpoints, deadline).await?;
+            let activations = description.activations.iter();
+            let activations =
+                activations.map(|it| (it.index, rfc3339(it.time_us), it.is_reinstall));
+            let cluster = hex::encode(description.cluster);
+            return Ok(Self { cluster, applied_index, activations: activations.collect() });
+        }
+        let status = topology.request(deadline, async |admin| admin.status().await).await?;
+        let overview = topology.request(deadline, async |admin| admin.modules().await).await?;
+        let cluster = status.cluster_id.ok_or_else(|| {
+            CliError::new(Exit::UNREACHABLE, Slug::NoLeader, "the cluster is not formed yet")
+        })?;
+        let activations = overview
+            .history
+            .into_iter()
+            .map(|it| (it.index, it.time, it.activation_kind == ActivationKindInfo::Reinstall));
+        Ok(Self {
+            cluster,
+            applied_index: overview.applied_index,
+            activations: activations.collect(),
+        })
     }
 }
 

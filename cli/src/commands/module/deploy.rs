@@ -1,14 +1,17 @@
 //! `quorate module deploy`: uploads a module, and activates it.
 
+mod partitions;
+
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use quorate_admin_api::Mode;
+use quorate_admin_api::{DryRunReport, Mode, ModuleOverview};
 use quorate_core::stored_modules::hash_of;
 
 use super::dry_run;
 use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};
+use crate::client::place::set_place;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::module_file::read_module;
@@ -24,6 +27,9 @@ If clients of the active module would not work with the new one, the command say
 deploys it only with --break-clients. A module that would lose or reinterpret stored data is
 deployed only with --accept for each place, and one that cannot read the data only with
 --skip-data-check.
+
+In a service with partitions, the command checks all of them first. It then activates the module in
+one after the other, and gives each its place. The same command continues after an interruption.
 
 Modes:
   auto       upgrade a module of the same name and keep its data, or install into an empty cluster
@@ -75,35 +81,48 @@ impl From<DeployMode> for Mode {
     }
 }
 
+impl ModuleDeployArgs {
+    fn problem(&self, report: &DryRunReport) -> Option<CliError> {
+        dry_run::problem(report).filter(|it| self.dry_run || it.slug() != Slug::ModuleAnswersDiffer)
+    }
+}
+
 pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result {
+    let clusters = options.clusters()?;
     let mut deployment = Deployment::new(&args.activation, options)?;
     let code = Bytes::from(read_module(&args.file)?);
-    let mode = Mode::from(args.mode);
-    if args.dry_run || args.plan {
-        let Deployment { mut leader, argument, .. } = deployment;
-        return match dry_run::run(&mut leader, &code, mode, &argument, &args.activation, options)
-            .await
-        {
-            Err(error) if !args.dry_run && error.slug() == Slug::ModuleAnswersDiffer => {
-                Ok(Exit::OK)
-            }
-            result => result,
-        };
+    if clusters.len() > 1 {
+        return Box::pin(partitions::deploy(&deployment, &code, args, &clusters, options)).await;
     }
-    let hash = hash_of(&code).to_string();
+    let mode = Mode::from(args.mode);
+    let place = partitions::check_place(&code, mode, options).await?;
+    if args.dry_run || args.plan {
+        let report = dry_run::request(deployment, &code, mode).await?;
+        print_result(&report, dry_run::format_report, options)?;
+        return args.problem(&report).map_or(Ok(Exit::OK), Err);
+    }
+    let before = active_before(&mut deployment, &code).await?;
+    if mode == Mode::Reinstall && before.active != Some(hash_of(&code).to_string()) {
+        let active = before.history.last();
+        let active = active.map_or("the active module", |activation| &activation.name);
+        confirm(&format!("this deletes the data of {active}"), options)?;
+    }
+    let output = deployment.deploy(&code, mode, before.active).await?;
+    if let Some(place) = place {
+        set_place(options, &place).await?;
+    }
+    print_result(&output, DeployOutput::text, options)
+}
+
+/// Returns the modules of a cluster before the deployment of `code`.
+async fn active_before(deployment: &mut Deployment<'_>, code: &[u8]) -> Result<ModuleOverview> {
     let before = deployment.overview().await?;
-    let is_active = before.active.as_ref() == Some(&hash);
-    if is_active && before.migration.is_some() {
+    if before.active == Some(hash_of(code).to_string()) && before.migration.is_some() {
         // Activating the active module would abort the migration. A script that deploys repeatedly
         // must not do that.
         let text = "the cluster is migrating its data to another module";
         return Err(CliError::new(Exit::REFUSED, Slug::ModuleMigrating, text)
             .hint("`quorate module rollback` aborts the migration and keeps the active module"));
     }
-    if mode == Mode::Reinstall && !is_active {
-        let active = before.history.last();
-        let active = active.map_or("the active module", |activation| &activation.name);
-        confirm(&format!("this deletes the data of {active}"), options)?;
-    }
-    print_result(&deployment.deploy(&code, mode, before.active).await?, DeployOutput::text, options)
+    Ok(before)
 }

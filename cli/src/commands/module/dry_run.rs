@@ -9,30 +9,26 @@ use quorate_admin_api::{
 };
 
 use crate::client::admin_api::AdminClient;
-use crate::client::deployment::{ActivationArgs, data_problem};
-use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
+use crate::client::deployment::{Deployment, data_problem};
+use crate::client::leader::UnconfirmedPolicy;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
-use crate::options::GlobalArgs;
-use crate::terminal::output::{format_fields, print_result, short_hash};
+use crate::terminal::output::{format_fields, short_hash};
 
 /// Additional time for the migration and the comparison, which have fixed limits.
 const OTHER_PARTS_TIME: Duration = Duration::from_secs(60);
 
-/// Lets the leader try the module, and prints the report. The check of the data may take
-/// `args.wait`.
-pub(super) async fn run(
-    leader: &mut LeaderClient<'_>,
+/// Lets the leader try the module. The check of the data may take the time of `--wait`.
+pub(super) async fn request(
+    deployment: Deployment<'_>,
     code: &Bytes,
     mode: Mode,
-    argument: &[u8],
-    args: &ActivationArgs,
-    options: &GlobalArgs,
-) -> Result {
+) -> Result<DryRunReport> {
+    let Deployment { mut leader, argument, args, .. } = deployment;
     let post = async |admin: AdminClient| {
         admin
             .until(admin.deadline + OTHER_PARTS_TIME)
-            .dry_run(code, mode, argument, args.wait)
+            .dry_run(code, mode, &argument, args.wait)
             .await
     };
     let mut report = leader.request(UnconfirmedPolicy::Retry, post).await.map_err(|error| {
@@ -47,27 +43,26 @@ pub(super) async fn run(
     if let Some(check) = &mut report.data_check {
         check.accept(&args.accept);
     }
-    print_result(&report, format_report, options)?;
-    match problem(&report) {
-        Some(error) => Err(error),
-        None => Ok(Exit::OK),
-    }
+    Ok(report)
+}
+
+pub(super) fn migration_problem(report: &DryRunReport) -> Option<CliError> {
+    let failed = report.migration.as_ref()?;
+    let MigrationOutcome::Failed(slug) = &failed.outcome else { return None };
+    let slug = Slug::of(slug).unwrap_or(Slug::ModuleMigrationFailed);
+    let exit = match slug {
+        Slug::ModuleDryRunUnfinished => Exit::REFUSED,
+        _ => Exit::MODULE_REJECTED,
+    };
+    let message = failed.message.clone().unwrap_or_default();
+    Some(CliError::new(exit, slug, message).hint("the cluster is unchanged"))
 }
 
 /// Returns an error if the activation would fail, make data unreadable, or change answers to clients.
 /// An incomplete check of the data is an error too.
 pub(crate) fn problem(report: &DryRunReport) -> Option<CliError> {
-    let migration = report.migration.as_ref();
-    if let Some(failed) = migration
-        && let MigrationOutcome::Failed(slug) = &failed.outcome
-    {
-        let slug = Slug::of(slug).unwrap_or(Slug::ModuleMigrationFailed);
-        let exit = match slug {
-            Slug::ModuleDryRunUnfinished => Exit::REFUSED,
-            _ => Exit::MODULE_REJECTED,
-        };
-        let message = failed.message.clone().unwrap_or_default();
-        return Some(CliError::new(exit, slug, message).hint("the cluster is unchanged"));
+    if let Some(problem) = migration_problem(report) {
+        return Some(problem);
     }
     let check = report.data_check.as_ref();
     if let Some(error) = check.and_then(|check| check.error.as_ref())
@@ -107,7 +102,7 @@ pub(crate) fn problem(report: &DryRunReport) -> Option<CliError> {
     )
 }
 
-fn format_report(report: &DryRunReport) -> String {
+pub(super) fn format_report(report: &DryRunReport) -> String {
     let DryRunReport { name, version, state_version, bytes, chunks, chunks_missing, .. } = report;
     let active = match (&report.active, &report.active_version) {
         (Some(hash), Some(version)) => format!("{version} ({})", short_hash(hash)),

@@ -14,6 +14,8 @@ pub(crate) const HELP: &str = "\
 If both modules have the same state version, the data stays as it is. Otherwise one of them must be
 able to migrate the data back. During a migration, this command aborts the migration.
 
+In a service with partitions, this needs --partition. To go back in all of them, deploy the earlier file.
+
 Examples:
   quorate module rollback
   quorate module rollback 0.1.0";

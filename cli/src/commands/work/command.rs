@@ -83,6 +83,7 @@ fn spawn(exec: &str, job: &Job) -> Result<Child> {
         .arg(exec)
         .env("QUORATE_JOB", job.id.to_string())
         .envs(job.key.iter().map(|key| ("QUORATE_JOB_KEY", key)))
+        .envs(job.partition.map(|partition| ("QUORATE_JOB_PARTITION", partition.to_string())))
         .env("QUORATE_ATTEMPT", job.attempt.to_string())
         .env("QUORATE_CAPABILITY", name)
         .env("QUORATE_VERSION", version)

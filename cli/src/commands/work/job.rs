@@ -34,6 +34,9 @@ pub(super) const NOT_ASSIGNED: u32 = 0xffff_000a;
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Job {
+    /// Only in a service with several partitions.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub(super) partition: Option<u32>,
     pub(super) id: u64,
     pub(super) attempt: u32,
     /// Name and value, such as `resize=v1`. Empty for a typed job.
@@ -65,6 +68,8 @@ pub(super) struct JobRunner {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct JobReport {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<u32>,
     job: u64,
     attempt: u32,
     pub(super) outcome: JobOutcome,
@@ -123,6 +128,10 @@ impl Job {
         })
     }
 
+    pub(super) fn of(self, partition: Option<u32>) -> Self {
+        Self { partition, ..self }
+    }
+
     /// Returns the payload for a command: text without quotation marks, other values as JSON.
     pub(super) fn text(&self) -> String {
         let json = self.payload.get();
@@ -135,8 +144,13 @@ impl Job {
             .key
             .as_ref()
             .map_or_else(|| format!("capability={capability}"), |key| format!("key={key}"));
-        format!("job={id} attempt={attempt} {kind} payload={}", self.text())
+        let partition = partition_field(self.partition);
+        format!("{partition}job={id} attempt={attempt} {kind} payload={}", self.text())
     }
+}
+
+fn partition_field(partition: Option<u32>) -> String {
+    partition.map_or_else(String::new, |partition| format!("partition={partition} "))
 }
 
 impl JobReport {
@@ -155,7 +169,10 @@ impl JobReport {
         };
         let error = self.error.as_ref().map_or_else(String::new, |error| format!(" error={error}"));
         let Self { job, attempt, .. } = self;
-        print(&one_line(&format!("job={job} attempt={attempt} outcome={outcome}{error}")))
+        let partition = partition_field(self.partition);
+        print(&one_line(&format!(
+            "{partition}job={job} attempt={attempt} outcome={outcome}{error}"
+        )))
     }
 }
 
@@ -163,7 +180,8 @@ impl JobRunner {
     /// Runs a job, and sends its result to the module.
     pub(super) async fn run(self: Arc<Self>, job: Job) -> Result<JobReport> {
         let (outcome, error) = self.run_to_outcome(&job).await?;
-        Ok(JobReport { job: job.id, attempt: job.attempt, outcome, error, old: job.old })
+        let Job { partition, id, attempt, old, .. } = job;
+        Ok(JobReport { partition, job: id, attempt, outcome, error, old })
     }
 
     async fn run_to_outcome(&self, job: &Job) -> Result<(JobOutcome, Option<String>)> {

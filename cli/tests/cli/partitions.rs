@@ -1,0 +1,270 @@
+//! Deploys to a service with two partitions, and routes calls with the CLI and the Rust client.
+
+use std::fs;
+use std::process::Command;
+
+use quorate_client::{Client, PartitionedClient, TypedCallError, Worker};
+use quorate_guest::prelude::*;
+use quorate_tests::Process;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::dev::{Dev, start_with};
+
+const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+/// Keys of partition 1 and 2.
+const KEYS: [&str; 2] = ["alice", "carol"];
+
+/// Returns a version of the module in `partitions.wat`. `key` is the field that `deposit` is routed by.
+fn module(version: u32, state_version: u32, key: &str) -> Vec<u8> {
+    let function = |name: &str, key: Value| {
+        let fields = json!({ "account": { "type": "string" }, "memo": { "type": "string" } });
+        let fields = json!({ "type": "object", "properties": fields, "required": ["account"] });
+        json!({ "type": "object", "properties": { name: fields }, "required": [name], "x-key": key })
+    };
+    let mut commands = vec![function("deposit", json!([key]))];
+    commands.extend(["done", "failed", "renew"].map(|name| function(name, Value::Null)));
+    let version = format!("{version}.0.0");
+    let schema = json!({
+        "name": "bank", "version": version, "response": true, "answer": true, "request": true,
+        "command": { "oneOf": commands },
+        "query": { "oneOf": [function("balance", json!(["account"])), { "const": "total" }] },
+        "messages": { "credit": true },
+    });
+    let manifest = json!({
+        "name": "bank", "version": version, "abi": 1, "codec": "json",
+        "state-version": state_version, "migrates-from": Vec::from_iter(1..state_version),
+    });
+    let sections = [("manifest", manifest), ("schema", schema)]
+        .map(|(name, json)| format!("(@custom \"quorate_{name}\" {:?})", json.to_string()));
+    wat::parse_str(include_str!("partitions.wat").replace("{SECTIONS}", &sections.concat()))
+        .unwrap()
+}
+
+/// Two clusters, which `services.toml` lists as the service `bank`.
+struct Service {
+    clusters: [Dev; 2],
+    directory: TempDir,
+}
+
+impl Service {
+    fn start(flags: &[&str]) -> Self {
+        let clusters = [(); 2].map(|()| start_with(Command::new(QUORATE), 1, flags));
+        let service = Self { clusters, directory: TempDir::new().unwrap() };
+        service.write("v1.wasm", module(1, 1, "account"));
+        service.list(&[0, 1]);
+        service
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.directory.path().join(name), content).unwrap();
+    }
+
+    /// Writes the file of services, with the clusters at these indexes.
+    fn list(&self, indexes: &[usize]) {
+        let table = |&index: &usize| {
+            let endpoint = &self.clusters[index].endpoint;
+            let identity = self.operator(index).map(|it| format!("identity = '{it}'\n"));
+            let identity = identity.unwrap_or_default();
+            format!("[[services.bank.partitions]]\nendpoints = ['{endpoint}']\n{identity}")
+        };
+        self.write("services.toml", indexes.iter().map(table).collect::<String>());
+    }
+
+    fn operator(&self, index: usize) -> Option<&str> {
+        self.clusters[index].lines.iter().find_map(|it| it.strip_prefix("export QUORATE_IDENTITY="))
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(QUORATE);
+        command.args(["--service", "bank", "--timeout", "30s"]).args(line.split(' '));
+        command.current_dir(self.directory.path()).env("XDG_STATE_HOME", self.directory.path());
+        command
+    }
+
+    /// Checks the exit code and a part of the output.
+    #[track_caller]
+    fn check(&self, line: &str, code: i32, expected: &str) {
+        let output = self.command(line).output().unwrap();
+        let shown = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.code() == Some(code) && shown.contains(expected), "{line}: {shown}");
+    }
+
+    /// Returns the number of commands that each partition has run.
+    #[track_caller]
+    fn counts(&self) -> Vec<u64> {
+        let output =
+            quorate_tests::succeed(&mut self.command("query total --all-partitions -o json"));
+        let output: Value = serde_json::from_str(&output).unwrap();
+        let partitions = output["partitions"].as_array().unwrap().iter();
+        partitions.map(|it| it["response"].as_u64().unwrap()).collect()
+    }
+
+    /// Returns the hash of the active module of each cluster.
+    fn active(&self) -> [Value; 2] {
+        self.clusters.each_ref().map(|it| it.json(&["module", "list"])["active"].clone())
+    }
+}
+
+fn deposits(keys: &[&str]) -> String {
+    keys.iter().map(|key| format!("{}\n", json!({ "deposit": { "account": key } }))).collect()
+}
+
+#[test]
+fn deployment_checks_all_partitions_first_and_can_be_repeated() {
+    let bank = Service::start(&[]);
+    let before = bank.active();
+    assert!(before[0].is_string());
+    let (first, second) = (&bank.clusters[0].endpoint, &bank.clusters[1].endpoint);
+    let twice = [first.clone(), first.replace("127.0.0.1", "127.1")];
+    let twice = twice.map(|it| format!("[[services.bank.partitions]]\nendpoints = ['{it}']\n"));
+    bank.write("services.toml", twice.concat());
+    bank.check("module deploy v1.wasm", 1, "partitions 1 and 2 are the same cluster");
+    bank.list(&[0, 1]);
+    bank.check("module deploy v1.wasm --dry-run", 0, "partition 2\n");
+    assert_eq!(bank.active(), before);
+
+    // A run that was interrupted between the activation and the place of partition 2.
+    bank.check("module deploy v1.wasm --partition 1", 0, "is active since");
+    bank.clusters[1].json(&[
+        "module",
+        "deploy",
+        bank.directory.path().join("v1.wasm").to_str().unwrap(),
+    ]);
+    bank.check("call deposit account=carol", 1, "error[wrong-place]: bank 2 of 2: ");
+    for _ in 0..2 {
+        bank.check("module deploy v1.wasm", 0, "bank 2 of 2: bank 1.0.0");
+    }
+    bank.check("call deposit account=carol", 0, "1\n");
+
+    let before = bank.active();
+    bank.write("migrates.wasm", module(2, 2, "account"));
+    bank.check("module deploy migrates.wasm", 6, "error[module-migration-failed]: bank 2 of 2: ");
+    bank.write("moves.wasm", module(2, 1, "memo"));
+    bank.check("module deploy moves.wasm", 1, "has `memo` as its key instead of `account`");
+    for (wrong, place) in [(&[1, 0][..], " of 2 of bank"), (&[0], "partition 1 of 2 of bank")] {
+        bank.list(wrong);
+        bank.check("module deploy migrates.wasm", 1, place);
+        for query in ["query total --all-partitions", "query total --all-partitions --stale"] {
+            bank.check(query, 1, "error[wrong-place]");
+        }
+    }
+    bank.write("services.toml", format!("services.bank.endpoints = ['{second}']"));
+    bank.write("lines", deposits(&KEYS));
+    bank.check("call --lines lines", 1, "error[wrong-place]");
+    assert_eq!(bank.active(), before);
+
+    bank.list(&[0, 1]);
+    bank.check("call deposit account=carol", 0, "2\n");
+    bank.check("module deploy migrates.wasm -o json", 0, r#"{"partition":2,"outcome":"activated""#);
+    bank.check("module rollback", 2, "--partition");
+}
+
+#[test]
+fn cluster_with_data_becomes_no_partition() {
+    let bank = Service::start(&[]);
+    let file = bank.directory.path().join("v1.wasm");
+    bank.clusters[1].json(&["module", "deploy", file.to_str().unwrap()]);
+    bank.clusters[1].json(&["call", "deposit", "account=alice"]);
+    let before = bank.active();
+    bank.check("module deploy v1.wasm", 1, "bank 2 of 2: the cluster has no place, but data");
+    assert_eq!(bank.active(), before);
+
+    bank.list(&[1]);
+    bank.check("module deploy v1.wasm", 0, "already active");
+    let place = bank.clusters[1].json(&["data", "list", "quorate.place"]).to_string();
+    assert!(place.contains(r#"\"count\":1"#) && place.contains("bank"), "{place}");
+}
+
+#[test]
+fn client_without_the_admin_api_calls_imports_and_works_by_key() {
+    let bank = Service::start(&["--secure"]);
+    bank.check("module deploy v1.wasm", 0, "bank 2 of 2");
+    // Without its certificate, an operator is a client.
+    for index in [0, 1] {
+        fs::remove_file(format!("{}/tls.crt", bank.operator(index).unwrap())).unwrap();
+    }
+    bank.check("module list --partition 1", 1, "is the identity of a client");
+
+    bank.check("call", 0, "deposit account=");
+    bank.check("call deposit account=alice", 0, "1\n");
+    bank.check(r#"call {"deposit":{"account":"alice"}}"#, 0, "2\n");
+    bank.check("query balance account=alice", 0, "2\n");
+    bank.check("query balance account=carol --stale", 0, "0\n");
+    bank.check("query total", 2, "the query `total` has no key");
+    bank.check("query total --partition 1", 0, "2\n");
+    bank.check("query total --all-partitions", 0, "2\n0\n");
+
+    bank.write("lines", deposits(&["carol", "alice"]) + r#"{"done":{}}"#);
+    bank.check("call --lines lines", 2, "line 3 of lines: cannot choose a partition");
+    bank.write("lines", deposits(&["carol", "alice", "carol"]));
+    bank.check("call --lines lines", 0, "applied 3 commands");
+    bank.write("lines", deposits(&["carol", "alice", "carol", "carol"]));
+    bank.check("call --lines lines", 0, "applied 1 commands, and skipped 3");
+    assert_eq!(bank.counts(), [3, 3]);
+
+    let (mut worker, lines) = Process::with_output(&mut bank.command("work --capability a=1"));
+    let mut done: Vec<_> =
+        lines.map(|it| it.unwrap()).filter(|it| it.ends_with("outcome=done")).take(2).collect();
+    done.sort();
+    assert_eq!(done, [1, 2].map(|it| format!("partition={it} job=1 attempt=1 outcome=done")));
+    worker.signal(Signal::INT);
+    assert_eq!(worker.wait().unwrap().code(), Some(130));
+    assert_eq!(bank.counts(), [4, 4]);
+}
+
+/// The types of the module, for the Rust client.
+struct Bank;
+
+#[quorate_guest::module(name = "bank")]
+impl Bank {
+    #[command(key = account)]
+    fn deposit(_cx: &mut Context<Self>, account: String) -> Result<usize> {
+        Ok(account.len())
+    }
+
+    #[query(key = account)]
+    fn balance(_cx: &ReadContext, account: String) -> Result<usize> {
+        Ok(account.len())
+    }
+
+    #[query]
+    fn total(_cx: &ReadContext) -> Result<usize> {
+        Ok(0)
+    }
+}
+
+#[tokio::test]
+async fn rust_client_calls_and_works_by_key() {
+    const MAILS: TypedJobs<String, ()> = TypedJobs::new("mails");
+    let service = Service::start(&[]);
+    service.check("module deploy v1.wasm", 0, "bank 2 of 2");
+    let endpoints = service.clusters.each_ref().map(|it| it.endpoint.clone());
+    let builder = move |index: usize| Client::builder([&endpoints[index]]);
+    for wrong in [&[1, 0][..], &[0]] {
+        let bank = PartitionedClient::new(wrong.iter().map(|index| builder(*index))).unwrap();
+        let error = bank.connect().await.unwrap_err().to_string();
+        assert!(error.contains("wrong-place: "), "{error}");
+    }
+
+    let bank = PartitionedClient::new([0, 1].map(&builder)).unwrap();
+    bank.connect().await.unwrap();
+    for (key, count) in [(KEYS[0], 1), (KEYS[1], 1), (KEYS[1], 2)] {
+        assert_eq!(bank.deposit(key).await.unwrap().response, count);
+    }
+    assert_eq!(bank.balance(KEYS[0]).await.unwrap().answer, 1);
+    assert_eq!(bank.total().await.unwrap_err(), TypedCallError::NoKey);
+    assert_eq!(bank.partitions()[1].total().await.unwrap().answer, 2);
+    bank.close().await.unwrap();
+
+    let (started, mut jobs) = tokio::sync::mpsc::unbounded_channel();
+    let worker = Worker::partitioned(2, move |number| builder(number as usize - 1));
+    let worker = worker.until(async move {
+        jobs.recv().await;
+        jobs.recv().await;
+    });
+    let handler = move |_, _| std::future::ready(started.send(()).map_err(Into::into));
+    tokio::spawn(worker.run(&MAILS, handler)).await.unwrap().unwrap();
+    assert_eq!(service.counts(), [2, 3]);
+}
