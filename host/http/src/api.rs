@@ -154,6 +154,11 @@ impl Api {
         (self.options.clients)(client.token.as_deref()) == Ok(client.caller.clone())
     }
 
+    /// Returns true if the node is in no cluster. It may have lost its data, and so the list of clients.
+    pub(crate) fn lacks_cluster(&self) -> bool {
+        self.started.get().is_some_and(|started| started.cluster.consensus.members().is_empty())
+    }
+
     /// Returns the signal to call [`Api::is_current`]. It is set at first, for a change since the request arrived.
     pub(crate) fn clients_changed(&self) -> watch::Receiver<()> {
         let mut changed = self.options.clients_changed.clone();

@@ -166,6 +166,7 @@ async fn check_sender(api: &Arc<Api>, head: &Parts, body: Incoming, place: &Plac
                 "this node accepts no visitors; see `http.visitors` in its configuration",
             )),
             (_, Err(CLIENTS_UNKNOWN)) => Err(calls::unavailable(CLIENTS_UNKNOWN)),
+            (Some(_), Err(_)) if api.lacks_cluster() => Err(calls::unavailable(CLIENTS_UNKNOWN)),
             (Some(token), caller)
                 if is_test_user || (caller.is_err() && api.users.has_provider()) =>
             {

@@ -51,6 +51,17 @@ async fn confirmed_change_outlives_a_crash_without_a_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn node_without_its_data_sends_clients_of_the_list_elsewhere() {
+    let mut cluster = start(3).await;
+    succeeded(run(&cluster, "access add shop --out shop"));
+    let wiped = cluster.follower().await.unwrap();
+    restart(&mut cluster, wiped, |it| fs::remove_dir_all(it.data_dir(wiped)).unwrap()).await;
+    assert_eq!(http_status(&cluster, wiped, &authorization(&cluster, "shop")).await, Some(503));
+    let output = run(&cluster, "access revoke billing --timeout 3s");
+    assert_fails(&output, 5, &[&format!("\n  node {wiped} (")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak"]
 async fn node_that_is_down_is_named_until_it_has_the_snapshot() {
     let raft = "log-keep = \"1MiB\"".to_owned();
