@@ -111,6 +111,18 @@ async fn election_does_not_count_as_a_lost_majority() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn healthy_node_refuses_nothing_for_an_earlier_lack_of_a_majority() {
+    let cluster = Cluster::start().await;
+    let follower = cluster.follower(cluster.leader().await);
+    let group = &cluster.hosts[&follower].group;
+    cluster.network.isolate(follower);
+    wait_until("the majority is lost", || group.lost_majority().borrow().is_some()).await;
+    cluster.network.heal();
+    wait_until("the node is healthy", || group.health().problem.is_none()).await;
+    assert_eq!(*group.lost_majority().borrow(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn leader_that_refuses_new_sessions_is_unhealthy_and_still_leads() {
     let cluster = Cluster::start().await;
     let leader = cluster.leader().await;

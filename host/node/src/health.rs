@@ -60,13 +60,19 @@ pub(crate) fn verdict(node: &NodeContext) -> Health {
     let all = voters.all();
     let voters_answering = all.intersection(&answering).count();
     let count = format!("{voters_answering} of {} voters answer", all.len());
+    let has_majority = voters.is_quorum(|voter| answering.contains(voter));
+    if has_majority {
+        // A node that has said "ready" must not go on refusing requests until the next report.
+        node.health_signs.lost_majority.send_if_modified(|problem| problem.take().is_some());
+    }
+
     let problem = if node.failure.get().is_some() {
         Some("the node has failed".to_owned())
     } else if voters.is_empty() {
         let obstacle = node.health_signs.obstacle.lock().clone();
         let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));
         Some(format!("{}{obstacle}", Health::NO_CLUSTER))
-    } else if !voters.is_quorum(|voter| answering.contains(voter)) {
+    } else if !has_majority {
         Some(format!("{NO_MAJORITY}: {count}"))
     } else if leader.is_none() {
         Some(format!("no contact with a leader, although {count}"))
