@@ -11,6 +11,7 @@ mod console;
 mod corpora;
 mod documents;
 mod faults;
+mod function_metrics;
 mod graceful_stop;
 mod health;
 mod http;

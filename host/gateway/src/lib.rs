@@ -24,6 +24,7 @@ use quorate_storage::state::StateStore;
 use quorate_zmtp::RateLimit;
 use tokio::sync::{mpsc, watch};
 
+use crate::function_metrics::FunctionMetrics;
 use crate::genesis::Genesis;
 use crate::module_queries::Queries;
 
@@ -37,6 +38,7 @@ mod connections;
 pub mod converter;
 mod deadlines;
 mod entry_results;
+pub mod function_metrics;
 pub mod genesis;
 mod handle;
 mod keyed_commands;
@@ -115,6 +117,7 @@ pub struct GatewayDeps {
     pub consensus: Consensus,
     pub state: StateStore,
     pub queries: Queries,
+    pub function_metrics: FunctionMetrics,
     pub client_socket: Arc<dyn ClientSocket>,
     pub genesis: Arc<Genesis>,
     pub member_levels: Arc<dyn MemberLevels>,

@@ -18,6 +18,7 @@ use quorate_protocol::v2::Outcome;
 use quorate_raft::NodeFailure;
 use quorate_raft::local_node::LocalNode;
 
+use crate::function_metrics::{FunctionMetrics, ModuleSeries};
 use crate::place::{DESCRIBE_QUERY, Description};
 
 /// The node advances the epoch of the query engine at this interval.
@@ -53,18 +54,26 @@ pub struct Queries {
     recent: Arc<Mutex<VecDeque<Vec<u8>>>>,
     /// `None` in a dry run.
     node: Option<LocalNode>,
+    /// `None` in a dry run.
+    function_metrics: Option<FunctionMetrics>,
 }
 
 impl Queries {
     /// Runs queries in `engine`. A fault goes to `failure` and stops the node.
     pub fn new(engine: Arc<Engine>, failure: Arc<NodeFailure>) -> Self {
-        Self { engine, failure, recent: Arc::default(), node: None }
+        Self { engine, failure, recent: Arc::default(), node: None, function_metrics: None }
     }
 
     /// Answers [`DESCRIBE_QUERY`] for the cluster of this node.
     #[must_use]
     pub fn describing(self, node: LocalNode) -> Self {
         Self { node: Some(node), ..self }
+    }
+
+    /// Counts each query that runs.
+    #[must_use]
+    pub fn counted_in(self, metrics: FunctionMetrics) -> Self {
+        Self { function_metrics: Some(metrics), ..self }
     }
 
     /// Returns the payloads of recent queries, without duplicates.
@@ -125,6 +134,7 @@ impl Queries {
         });
         let target = begun.map_err(|fault| self.failed(fault))?;
         let target = target.ok_or(Outcome::NoModule)?;
+        let series = self.function_metrics.as_ref().map(|it| it.load(&**view, target.module));
         let queries = self.engine.query_runner(target.module, &target.limits.module);
         let queries = queries.map_err(|error| match error {
             QueryError::Fault(fault) => self.failed(fault),
@@ -137,7 +147,7 @@ impl Queries {
         let view = recorder.clone().map_or(view, |recorder| recorder as Arc<dyn StateView>);
         let context =
             CallContext::new(Arc::clone(&view), Access::Reads, target.limits.module.clone());
-        Ok(QueryInstance { view, context, recorder, target, queries })
+        Ok(QueryInstance { view, context, recorder, target, queries, series })
     }
 }
 
@@ -157,6 +167,7 @@ struct QueryInstance<'a> {
     recorder: Option<Arc<RecordingView>>,
     target: QueryTarget,
     queries: quorate_engine::QueryRunner<'a>,
+    series: Option<Arc<ModuleSeries>>,
 }
 
 impl QueryBatch<'_> {
@@ -197,6 +208,7 @@ impl QueryInstance<'_> {
         asker: &Asker,
         payload: &[u8],
     ) -> Result<Outcome, Fault> {
+        let began = self.series.as_ref().map(|series| (series, series.now()));
         let (export, client, input) = match asker {
             Asker::Client(name) => {
                 (Export::Query, name.clone(), self.target.input(session, payload))
@@ -207,7 +219,7 @@ impl QueryInstance<'_> {
         self.context.roll_back();
         self.context.set_client(client);
         let ran = self.queries.call_export(export, &input, &mut self.context, DEADLINE_TICKS)?;
-        Ok(match ran.outcome {
+        let outcome = match ran.outcome {
             Ok(ModuleReturn::Success(payload)) => Outcome::Success { payload },
             Ok(ModuleReturn::ApplicationError { code, payload }) => {
                 Outcome::ApplicationError { code, payload }
@@ -215,6 +227,10 @@ impl QueryInstance<'_> {
             // Only a migration may ask for another step.
             Ok(ModuleReturn::NextStep(_)) => Outcome::Trapped { code: Trap::BadOutcome as u8 },
             Err(trap) => Outcome::Trapped { code: trap as u8 },
-        })
+        };
+        if let Some((series, began)) = began {
+            series.count_query(payload, &outcome, began);
+        }
+        Ok(outcome)
     }
 }

@@ -22,9 +22,14 @@ impl Gateway {
             let entry = Entry { time_us, seed: self.deps.driver.random(), operations };
             let proposal = self.encode(&entry, &requesters);
             let submitted_at = self.deps.driver.now();
+            let (functions, state) = (self.deps.function_metrics.clone(), self.deps.state.clone());
             match self.deps.consensus.submit(proposal).await {
                 Ok(applied) => self.entries.push_back(Box::pin(async move {
-                    CompletedEntry { term, submitted_at, requesters, result: applied.await }
+                    let result = applied.await;
+                    if let Ok(applied) = &result {
+                        functions.count_commands(&state, &entry.operations, applied).await;
+                    }
+                    CompletedEntry { term, submitted_at, requesters, result }
                 })),
                 Err(error) => {
                     let result = Err(error);

@@ -12,6 +12,7 @@ use quorate_admin_api::Health;
 use quorate_core::query;
 use quorate_core::state::Fault;
 use quorate_gateway::converter::Converter;
+use quorate_gateway::function_metrics::FunctionMetrics;
 use quorate_gateway::live_queries::{LiveQueries, LiveQueryDeps};
 use quorate_gateway::module_queries::Queries;
 use quorate_gateway::{Gateway, GatewayDeps, GatewayHandle};
@@ -110,8 +111,11 @@ impl RaftGroup {
         };
         let formation = Formation::new(node.clone(), Arc::clone(&genesis));
         let peer_service = peer_service(&members, formation.clone(), loader.clone());
+        let function_metrics =
+            FunctionMetrics::new(Arc::clone(&engine), driver.clone(), Arc::clone(&node.metrics));
         let queries = Queries::new(Arc::clone(&engine), Arc::clone(&node.failure))
-            .describing(node.local_node.clone());
+            .describing(node.local_node.clone())
+            .counted_in(function_metrics.clone());
         let (live_queries, live_query_task) = live_queries(&node, queries.clone());
         let upgrader = LevelUpgrader { node: node.clone(), announced: peers.announced.clone() };
         let (gateway, gateway_handle, admin_requests) = Gateway::new(GatewayDeps {
@@ -120,6 +124,7 @@ impl RaftGroup {
             consensus: node.consensus.clone(),
             state: node.state.clone(),
             queries: queries.clone(),
+            function_metrics: function_metrics.clone(),
             client_socket,
             genesis,
             member_levels: Arc::new(upgrader.clone()),
@@ -158,6 +163,7 @@ impl RaftGroup {
             driver.task(loader.run()),
             driver.task(gateway.run(client_events, admin_requests)),
             driver.task(live_query_task),
+            driver.task(function_metrics.follow_active_module(node.state.clone())),
             driver.task(migration_steps::propose_steps(node.clone(), gateway_handle.clone())),
             driver.task(election_log::report_failed(node.clone(), peers.votes)),
             driver.task(health::report(node.clone())),

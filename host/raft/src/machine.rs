@@ -17,6 +17,8 @@ use quorate_core::state::{Fault, StateView, Value};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use apply_status::ApplyStatus;
+pub use module_times::ModuleTimes;
+use module_times::TimedModules;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::{Metrics, observe};
 use quorate_storage::LogPosition;
@@ -34,6 +36,7 @@ use super::types::{
 mod apply_status;
 pub mod changed_keys;
 pub mod consistency_checks;
+mod module_times;
 pub mod stopwatch;
 
 #[cfg(test)]
@@ -137,7 +140,8 @@ impl Applier {
         if let Some(watch) = &watch {
             view = watch.reading(view);
         }
-        let mut applied = apply_skipping(&view, &*self.modules, index, bytes, &skips, meter)?;
+        let modules = TimedModules::new(&*self.modules, &self.driver);
+        let mut applied = apply_skipping(&view, &modules, index, bytes, &skips, meter)?;
         // Release the view before the commit. Otherwise the memtable would keep the old values.
         drop(view);
         if let Some(watch) = watch {
@@ -150,7 +154,12 @@ impl Applier {
         let elapsed = ended.saturating_duration_since(began);
         self.observer.entry_applied(bytes, &applied, elapsed)?;
         self.count(&applied, elapsed);
-        Ok(AppliedEntry { applied: Arc::new(applied), began, ended })
+        Ok(AppliedEntry {
+            applied: Arc::new(applied),
+            began,
+            ended,
+            module_times: modules.into_times(),
+        })
     }
 
     fn commit(&self, position: LogPosition, applied: &mut EntryResult) {

@@ -72,6 +72,7 @@ pub struct AppliedEntry {
     /// Time at which applying it began.
     pub began: Instant,
     pub ended: Instant,
+    pub module_times: crate::machine::ModuleTimes,
 }
 
 impl From<()> for ApplyResponse {

@@ -162,6 +162,57 @@ pub struct ModuleInfo {
     pub state_version: u32,
 }
 
+/// A command or query of the module.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct Function {
+    /// `command` or `query`.
+    pub kind: Slug,
+    /// A name of the schema. Never a text that a caller has chosen.
+    pub function: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct FunctionOutcome {
+    pub kind: Slug,
+    pub function: String,
+    /// The slug of a [`CallOutcome`].
+    pub outcome: Slug,
+}
+
+/// The end of a call of a command or query.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallOutcome {
+    Success,
+    ApplicationError,
+    Trapped,
+}
+
+impl Function {
+    /// Returns the labels for each [`CallOutcome`], in its order.
+    fn with_outcomes(&self) -> [FunctionOutcome; 3] {
+        ["success", "application-error", "trapped"].map(|outcome| FunctionOutcome {
+            kind: self.kind,
+            function: self.function.clone(),
+            outcome: Slug(outcome),
+        })
+    }
+}
+
+/// The series of one command or query. Counting needs no search by labels.
+#[derive(Debug)]
+pub struct FunctionSeries {
+    pub label: Function,
+    calls: [Counter; 3],
+    duration: Histogram,
+}
+
+impl FunctionSeries {
+    pub fn count(&self, outcome: CallOutcome, took: Duration) {
+        self.calls[outcome as usize].inc();
+        observe(&self.duration, took);
+    }
+}
+
 macro_rules! metrics {
     ($($(#[$doc:meta])* $field:ident: $type:ty = $make:expr, $name:literal, $help:literal;)*) => {
         /// All metrics of one node. Cheap to clone; clones share their values.
@@ -330,6 +381,11 @@ metrics! {
 
     module: Family<ModuleInfo, Gauge> = Family::default(), "module_info",
         "1 for the active module";
+    function_calls: Family<FunctionOutcome, Counter> = Family::default(), "function_calls",
+        "Calls of one command or query of the module. Only one node counts each call";
+    function_duration: Histograms<Function> = Family::new_with_constructor(call_seconds as _),
+        "function_duration_seconds",
+        "Time for which the module ran in such a call";
     module_apply_duration: Histograms<Entry> = Family::new_with_constructor(seconds as _),
         "module_apply_duration_seconds",
         "Time to apply one entry, including calls of the module";
@@ -400,6 +456,21 @@ impl Metrics {
         observe(&self.module_activation_duration, took);
     }
 
+    /// Returns the series of a command or query. New ones begin at zero.
+    pub fn function(&self, kind: &'static str, name: &str) -> FunctionSeries {
+        let label = Function { kind: Slug(kind), function: name.to_owned() };
+        let calls = label.with_outcomes().map(|it| self.function_calls.get_or_create(&it).clone());
+        let duration = self.function_duration.get_or_create(&label).clone();
+        FunctionSeries { label, calls, duration }
+    }
+
+    pub fn remove_function(&self, series: &FunctionSeries) {
+        for label in series.label.with_outcomes() {
+            self.function_calls.remove(&label);
+        }
+        self.function_duration.remove(&series.label);
+    }
+
     /// Replaces the active module in `module_info`.
     pub fn set_module(&self, info: &ModuleInfo) {
         self.module.clear();
@@ -426,6 +497,11 @@ pub fn observe(histogram: &Histogram, duration: Duration) {
 /// 1 us to 17 s, each bucket four times the one before.
 fn short_seconds() -> Histogram {
     Histogram::new((0..13).map(|power| 1e-6 * f64::from(1u32 << (2 * power))))
+}
+
+/// 8 us to 2 s, each bucket twice the one before.
+fn call_seconds() -> Histogram {
+    Histogram::new((0..19).map(|power| 8e-6 * f64::from(1u32 << power)))
 }
 
 /// 50 us to 13 s, each bucket twice the one before.

@@ -5,7 +5,7 @@
 //! schemas are compared ([`comparison`]), and examples are tried on the code ([`trial`]).
 
 mod comparison;
-mod examples;
+pub(crate) mod examples;
 mod services;
 mod trial;
 

@@ -7,6 +7,7 @@
 
 mod assemble;
 mod changes;
+mod function_names;
 mod generate;
 mod openapi;
 mod section;
@@ -20,6 +21,7 @@ use quorate_core::{query, stored_modules};
 use serde_json::Value;
 
 pub use changes::{Change, Converter, Impact, Interface};
+pub use function_names::FunctionNames;
 pub use generate::{Language, Precision};
 pub use section::SECTION;
 pub use types::{Definition, Field, NamedError, Type, Variant};

@@ -150,6 +150,8 @@ async fn time_random_numbers_and_garbage_leave_equal_data_when_leaders_die() {
 
     let leader = cluster.wait_for_leader().await.unwrap();
     assert_eq!(cluster.post(leader, "/v1/call/fail", "", "").await.unwrap().0, 500);
+    let calls = crate::function_metrics::calls(&cluster).await;
+    assert!(calls.iter().any(|line| line == "command fail trapped 1"), "{calls:?}");
     let logs = succeeded(&mut cluster.quorate_command(&["module", "logs"]));
     assert!(logs.contains("panicked at src/module.ts:24: TypeError: on purpose"), "{logs}");
     cluster.equal_hash().await.unwrap();

@@ -13,15 +13,15 @@ const EXAMPLES_MAX: usize = 500;
 /// Most items of a list, and characters of a string, that a schema can demand.
 const LENGTH_MAX: usize = 256;
 
-pub(super) struct Examples {
-    pub(super) values: Vec<Value>,
+pub(crate) struct Examples {
+    pub(crate) values: Vec<Value>,
     /// False if a limit has left out a variant or a bound.
     pub(super) is_complete: bool,
 }
 
 impl Examples {
     /// `definitions` has the named types.
-    pub(super) fn of(schema: &Value, definitions: &Value) -> Self {
+    pub(crate) fn of(schema: &Value, definitions: &Value) -> Self {
         let mut writer = Writer { definitions, open: Vec::new(), visits: 0, is_complete: true };
         let values = writer.examples(schema);
         Self { is_complete: writer.is_complete && !values.is_empty(), values }

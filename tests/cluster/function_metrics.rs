@@ -1,0 +1,123 @@
+//! The metrics of each command and query of the module.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use quorate_protocol::NodeId;
+use quorate_tests::till::{public_till, till};
+use quorate_tests::{Cluster, Settings, kv, wait_for};
+
+use crate::clients::client;
+use crate::health::succeeds;
+use crate::http::call;
+use crate::live::open;
+
+const CALLS: &str = "quorate_function_calls_total";
+
+/// Returns the sum of all nodes for each series of a metric, by the values of its labels.
+async fn totals(cluster: &Cluster, metric: &str) -> BTreeMap<String, f64> {
+    let mut totals = BTreeMap::new();
+    for node in cluster.ids() {
+        let (_, text) = cluster.get(node, "/metrics").await.unwrap();
+        for line in text.lines().filter_map(|line| line.strip_prefix(metric)) {
+            let (labels, value) = line.rsplit_once(' ').unwrap();
+            let labels: Vec<_> = labels.split('"').skip(1).step_by(2).collect();
+            *totals.entry(labels.join(" ")).or_default() += value.parse::<f64>().unwrap();
+        }
+    }
+    totals
+}
+
+/// Returns a line for each counter of calls that is not zero.
+pub(crate) async fn calls(cluster: &Cluster) -> Vec<String> {
+    let counted = totals(cluster, CALLS).await.into_iter().filter(|(_, count)| *count > 0.0);
+    counted.map(|(labels, count)| format!("{labels} {count}")).collect()
+}
+
+async fn post(cluster: &Cluster, node: NodeId, path: &str, body: &str) -> u16 {
+    cluster.post(node, path, "", body).await.unwrap().0
+}
+
+#[tokio::test]
+async fn binary_call_counts_once_whichever_way_it_comes_in() {
+    let settings = Settings { http: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let follower = cluster.follower().await.unwrap();
+    let (key, pair) = (r#"{"key":"a"}"#, r#"{"key":"a","value":"1"}"#);
+
+    let client = client(cluster.endpoints()).connect().await.unwrap();
+    client.call_bytes(kv::set("a", "1")).await.unwrap();
+    client.call_bytes(kv::set(&"long".repeat(100), "1")).await.unwrap_err();
+    client.call_bytes(b"nonsense".to_vec()).await.unwrap_err();
+    client.query_bytes(kv::get("a")).await.unwrap();
+    for first in 0..3 {
+        call(&cluster, first, "/v1/call/set", "the-same-key", pair).await;
+    }
+    let gathered =
+        r#"[{"path":"/v1/call/delete","body":{"key":"b"}},{"path":"/v1/query/range","body":{}}]"#;
+    for (path, body) in
+        [("/v1/call/set", pair), ("/v1/calls", gathered), ("/v1/query/get?stale", key)]
+    {
+        assert_eq!(post(&cluster, follower, path, body).await, 200, "{path}");
+    }
+    assert_eq!(open(&cluster, follower, "/v1/stream/watch", "", key).await.status, 200);
+    open(&cluster, follower, "/v1/live/range", "", "{}").await.next().await.unwrap();
+    let expected = [
+        "command (other) application-error 1",
+        "command delete success 1",
+        "command set application-error 1",
+        "command set success 3",
+        "command watch success 1",
+        "query get success 2",
+        "query range success 2",
+    ];
+    assert_eq!(calls(&cluster).await, expected);
+    let times = totals(&cluster, "quorate_function_duration_seconds_sum").await;
+    assert!(times["command set"] > 0.0 && times["query range"] > 0.0, "{times:?}");
+    assert!(times["command unwatch"] <= 0.0, "{times:?}");
+
+    cluster.kill_node(follower).unwrap();
+    cluster.restart_node(follower).unwrap();
+    cluster.wait_until_ready(follower).await.unwrap();
+    cluster.equal_hash().await.unwrap();
+    assert_eq!(calls(&cluster).await[..5], expected[..5], "the replay has counted");
+}
+
+#[tokio::test]
+async fn series_are_those_of_the_active_module_and_a_dry_run_counts_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, code: Vec<u8>| {
+        fs::write(directory.path().join(name), code).unwrap();
+        directory.path().join(name).display().to_string()
+    };
+    let (module, next) = (write("1.wasm", public_till(100)), write("2.wasm", public_till(200)));
+    let without_schema = write("3.wasm", till(true));
+    let settings = Settings { nodes: 1, module, http: true, ..Settings::default() };
+    let (cluster, node) = (&Cluster::start_with(settings).await.unwrap(), NodeId(1));
+    let series = async |count: usize| {
+        let probe = async || Some(totals(cluster, CALLS).await).filter(|it| it.len() == count);
+        wait_for("the node has the series of its module", probe).await.unwrap()
+    };
+    // Three outcomes for five commands, five queries, and the rest of both kinds.
+    let before = series(36).await;
+
+    for name in ["c", "c", "p", "made-up-1", "made-up-2"] {
+        post(cluster, node, &format!("/v1/call/{name}"), "").await;
+        post(cluster, node, &format!("/v1/query/{name}"), "").await;
+    }
+    let expected = ["command", "query"].map(|kind| {
+        ["(other) success 2", "c success 2", "p trapped 1"].map(|rest| format!("{kind} {rest}"))
+    });
+    assert_eq!(calls(cluster).await, expected.concat());
+    assert!(series(36).await.keys().eq(before.keys()));
+
+    let deploy = |arguments: &[&str]| {
+        let mut command = cluster.quorate_command(&["--yes", "module", "deploy"]);
+        succeeds(command.args(arguments));
+    };
+    deploy(&[&next, "--dry-run"]);
+    deploy(&[&next]);
+    assert_eq!(calls(cluster).await, expected.concat());
+    deploy(&[&without_schema, "--break-clients"]);
+    assert!(series(6).await.keys().all(|labels| labels.contains("(other)")));
+}
