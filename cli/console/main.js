@@ -6,6 +6,7 @@ import { create, prose } from "./elements.js";
 import { openCall } from "./pages/call.js";
 import { openClients } from "./pages/clients.js";
 import { openData } from "./pages/data.js";
+import { openFunctions } from "./pages/functions.js";
 import { openLimits } from "./pages/limits.js";
 import { openLogs } from "./pages/logs.js";
 import { openModules } from "./pages/modules.js";
@@ -20,6 +21,7 @@ const CHECK_PAUSE_MS = 2000;
 /** Each page fills an element when it opens, and returns a function that refreshes it. */
 const PAGES = [
   { name: "cluster", title: "Cluster", open: openOverview },
+  { name: "functions", title: "Functions", open: openFunctions },
   { name: "data", title: "Data", open: openData },
   { name: "modules", title: "Modules", open: openModules },
   { name: "sessions", title: "Sessions", open: openSessions },
@@ -104,7 +106,7 @@ for (;;) {
   await cluster.check();
   showVerdict();
   const measured = measure();
-  if (page.open === openOverview) measured.then(() => refreshPage());
+  if (page.open === openOverview || page.open === openFunctions) measured.then(() => refreshPage());
   refreshPage();
   await new Promise((resolve) => setTimeout(resolve, CHECK_PAUSE_MS));
 }

@@ -9,6 +9,8 @@ import { parse, quantile, rates, sum } from "./metrics.js";
 import { verdictOf } from "./verdict.js";
 
 const KEPT_MS = 30 * 60_000;
+/** The rates of single functions are means over this time. */
+const RECENT_MS = 60_000;
 const EVENTS_MAX = 100;
 const STORAGE_KEY = `recorder ${secret}`;
 /** Outcomes of requests that have reached the module. */
@@ -29,6 +31,10 @@ export class Recorder {
   #statements = new Map();
   /** @type {Map<string, number>} */
   #uptimes = new Map();
+  /** @type {{ time: number, seconds: number, growth: Series[] }[]} The growth of the series of functions. */
+  #recent = [];
+  /** @type {number | null} */
+  #measuredAt = null;
 
   constructor() {
     try {
@@ -46,6 +52,20 @@ export class Recorder {
    */
   gauge(node, name) {
     return sum(this.#latest.get(node)?.metrics.values() ?? [], name);
+  }
+
+  /** @param {string} node */
+  hasMetrics(node) {
+    return this.#latest.has(node);
+  }
+
+  /** Returns the series of all commands and queries on each node, and their growth in the last `seconds`. */
+  functions() {
+    return {
+      totals: [...this.#latest.values()].flatMap(({ metrics }) => [...metrics.values()].filter(isOfFunction)),
+      recent: this.#recent.flatMap(({ growth }) => growth),
+      seconds: this.#recent.reduce((total, { seconds }) => total + seconds, 0),
+    };
   }
 
   /**
@@ -95,6 +115,8 @@ export class Recorder {
     const latest = new Map();
     /** @type {Map<string, Series[]>} */
     const growth = new Map();
+    /** @type {Series[]} */
+    const calls = [];
     /** @param {{ id: string }} node */
     const ask = async ({ id }) => {
       const text = await getFromNode(id, "/metrics").catch(() => null);
@@ -104,15 +126,24 @@ export class Recorder {
       const start = "process_start_time_seconds";
       if (before && now.time > before.time && this.gauge(id, start) === sum(now.metrics.values(), start)) {
         growth.set(id, rates(now.metrics, before.metrics, (now.time - before.time) / 1000));
+        calls.push(...rates(now.metrics, before.metrics, 1).filter((it) => it.value > 0 && isOfFunction(it)));
       }
     };
     await Promise.all(cluster.nodes.filter((node) => node.status).map(ask));
     this.#latest = latest;
     const time = Date.now();
+    this.#recent = this.#recent.filter((sample) => sample.time > time - RECENT_MS);
+    if (growth.size > 0 && this.#measuredAt !== null) {
+      this.#recent.push({ time, seconds: (time - this.#measuredAt) / 1000, growth: calls });
+    }
+    this.#measuredAt = time;
     this.samples = this.samples.filter((sample) => sample.time > time - KEPT_MS && sample.time < time);
     this.samples.push({ time, tone: verdictOf(cluster).tone, charts: chartValues(cluster, growth) });
   }
 }
+
+/** @param {Series} series */
+const isOfFunction = ({ name }) => name.startsWith("quorate_function_");
 
 /**
  * @param {Cluster} cluster

@@ -140,6 +140,19 @@ async function useData(page) {
   await see("No key matches.");
 }
 
+async function useFunctions(page) {
+  const { open, row } = helpers(page);
+  await open("Functions");
+  // Earlier steps have sent these commands, which three nodes have applied.
+  await row(/^set.*111 calls/).waitFor();
+  await fetch(`http://${http}/v1/call/set`, post({ key: "long".repeat(100), value: "" }));
+  await row(/^set.*112 calls.*1 error.*\d ms.*\d ms.*\d ms$/).locator(".badge.warning").waitFor();
+  await row(/^range.*1 call/).waitFor();
+  await row(/^unwatch0+–+$/).waitFor();
+  assert.equal(await row("(other)").count(), 0);
+  await picture(page, "functions");
+}
+
 async function useModules(page) {
   const { open, press, row, see, dialog } = helpers(page);
   const code = fs.readFileSync(moduleFile);
@@ -207,7 +220,7 @@ async function clients(page) {
 
 async function pages(page) {
   const { open, row, see } = helpers(page);
-  for (const use of [useCluster, useCall, useData, useModules, useSessions]) await use(page);
+  for (const use of [useCluster, useCall, useData, useFunctions, useModules, useSessions]) await use(page);
   await open("Clients");
   await see("This cluster has no identities");
   await open("Limits");
@@ -257,6 +270,8 @@ async function incident(page) {
   await verdict(/The cluster is unhealthy.*2 of 3 voters\. The next failure stops the cluster/);
   await open("Logs");
   await see("no answer from node 3");
+  await open("Functions");
+  await see("The numbers lack node 3.");
   await open("Cluster");
   await node(3).filter({ hasText: /no answer.*last seen.*127\.0\.0\.1/ }).waitFor();
   await row("Node 3: no answer").waitFor();

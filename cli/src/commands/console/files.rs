@@ -24,6 +24,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/clients.js",
     "pages/data.js",
     "pages/dry-run.js",
+    "pages/functions.js",
     "pages/limits.js",
     "pages/logs.js",
     "pages/modules.js",
