@@ -58,7 +58,7 @@ add_licenses() {
 # add_manual DIRECTORY: hints of the program name its pages by their paths in the repository.
 add_manual() {
     (cd "$sources" && find ./*.md docs tools/bench/README.md -type f ! -name book.toml &&
-        ls packaging/*.service packaging/*.timer packaging/prometheus/alerts.yml) | while read -r file; do
+        ls packaging/*.service packaging/*.timer packaging/prometheus/alerts.yml packaging/grafana/*.json) | while read -r file; do
         install -D -m 644 "$sources/$file" "$1/$file"
     done
 }

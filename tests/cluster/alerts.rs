@@ -39,14 +39,14 @@ fn rules_pass_their_tests() {
     succeeds(Command::new("promtool").args(["test", "rules"]).arg(tests));
 }
 
-struct Prometheus {
+pub(crate) struct Prometheus {
     _process: Process,
-    url: String,
+    pub(crate) url: String,
     _directory: TempDir,
 }
 
 impl Prometheus {
-    fn start(jobs: &[Value]) -> Self {
+    pub(crate) fn start(jobs: &[Value]) -> Self {
         let directory = TempDir::new().unwrap();
         let config = json!({
             "global": { "scrape_interval": "1s", "evaluation_interval": "1s" },
@@ -63,7 +63,7 @@ impl Prometheus {
     }
 
     /// Returns the values of a label in the result of a query.
-    async fn query(&self, query: &str, label: &str) -> Option<BTreeSet<String>> {
+    pub(crate) async fn query(&self, query: &str, label: &str) -> Option<BTreeSet<String>> {
         tokio::time::sleep(Duration::from_millis(500)).await;
         let mut command = Command::new("promtool");
         let output = command.args(["query", "instant", "-o", "json", &self.url, query]).output();
@@ -95,7 +95,7 @@ impl Prometheus {
     }
 }
 
-fn job(name: &str, cluster: &Cluster) -> Value {
+pub(crate) fn job(name: &str, cluster: &Cluster) -> Value {
     let targets: Vec<_> = cluster.ids().into_iter().map(|id| cluster.admin_address(id)).collect();
     json!({ "job_name": name, "static_configs": [{ "targets": targets }] })
 }

@@ -9,6 +9,8 @@ mod clients;
 mod command_line;
 mod console;
 mod corpora;
+#[cfg(debug_assertions)]
+mod dashboard;
 mod documents;
 mod faults;
 mod function_metrics;
