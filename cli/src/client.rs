@@ -14,6 +14,7 @@ pub(crate) mod place;
 pub(crate) mod session;
 pub(crate) mod survey;
 pub(crate) mod topology;
+pub(crate) mod via;
 
 use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
@@ -34,6 +35,7 @@ pub(crate) fn online_with_partitions(
     log_to_stderr(options);
     options.chosen_service()?;
     identity::load(options)?;
+    via::load(options)?;
     run_to_end(command)
 }
 
@@ -43,6 +45,7 @@ pub(crate) fn online_with_all(
     options: &GlobalArgs,
 ) -> Result {
     log_to_stderr(options);
+    via::refuse_for_services(options)?;
     run_to_end(command)
 }
 
@@ -53,6 +56,7 @@ pub(crate) fn block_on<T>(
 ) -> Result<T> {
     options.check_one_cluster()?;
     identity::load(options)?;
+    via::load(options)?;
     run_to_end(future)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
 use humantime_serde::re::humantime;
-use quorate_node::config::Endpoint;
+use quorate_node::config::{Endpoint, HostPort};
 
 use crate::services::{Choice, PARTITIONS_MAX};
 
@@ -45,6 +45,9 @@ pub(crate) struct GlobalArgs {
     /// Time limit for the command, such as 500ms or 1m
     #[arg(long, global = true, default_value = "10s", value_parser = parse_timeout)]
     pub(crate) timeout: Duration,
+    /// Admin address of one node, through which all nodes are reached; replaces --endpoints
+    #[arg(long, global = true, value_name = "ADDRESS")]
+    pub(crate) via: Option<HostPort>,
     /// Answer all questions with yes
     #[arg(short = 'y', long, global = true)]
     pub(crate) yes: bool,

@@ -31,4 +31,5 @@ mod security;
 mod typescript;
 mod upgrades;
 mod users;
+mod via;
 mod work_queue;

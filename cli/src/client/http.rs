@@ -14,6 +14,7 @@ use quorate_runtime::error_chain::ErrorChain;
 use tokio::time::{Instant, timeout_at};
 
 use super::identity::{self, NEEDS_IDENTITY, not_allowed};
+use super::via;
 
 /// Longest body of a response, in bytes.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -57,17 +58,18 @@ pub(crate) async fn request(
     let too_late = || "no answer in time".to_owned();
     let stream = timeout_at(deadline, connect(host))
         .await
-        .unwrap_or_else(|_| Err(too_late()))
-        .map_err(RequestError::NotSent)?;
+        .unwrap_or_else(|_| Err(RequestError::NotSent(too_late())))?;
     let (status, body) = timeout_at(deadline, exchange(stream, host, method, path, body))
         .await
         .unwrap_or_else(|_| Err(RequestError::NoAnswer(too_late())))?;
-    if status.is_success() {
-        return Ok(body);
-    }
-    match serde_json::from_slice::<ApiError>(&body) {
-        Ok(answer) => Err(RequestError::Refused(status, answer.error)),
-        Err(_) => Err(RequestError::NoAnswer(format!("HTTP status {status}"))),
+    if status.is_success() { Ok(body) } else { Err(refusal(status, &body)) }
+}
+
+/// Reads the response to a request that has failed.
+pub(super) fn refusal(status: StatusCode, body: &[u8]) -> RequestError {
+    match serde_json::from_slice::<ApiError>(body) {
+        Ok(answer) => RequestError::Refused(status, answer.error),
+        Err(_) => RequestError::NoAnswer(format!("HTTP status {status}")),
     }
 }
 
@@ -78,11 +80,22 @@ pub(crate) async fn get_plain(host: &str, path: &str) -> Result<(StatusCode, Byt
     exchange(Box::new(stream), host, Method::GET, path, Bytes::new()).await
 }
 
-async fn connect(host: &str) -> Result<Box<dyn ByteStream>, String> {
-    let stream = connect_tcp(host).await.map_err(|error| error.to_string())?;
+async fn connect(host: &str) -> Result<Box<dyn ByteStream>, RequestError> {
+    match via::address().filter(|via| *via != host) {
+        Some(via) => encrypt(via::open(via, Method::GET, host).await?).await,
+        None => connect_directly(host).await,
+    }
+    .map_err(RequestError::NotSent)
+}
+
+pub(super) async fn connect_directly(host: &str) -> Result<Box<dyn ByteStream>, String> {
+    encrypt(Box::new(connect_tcp(host).await.map_err(|error| error.to_string())?)).await
+}
+
+async fn encrypt(stream: Box<dyn ByteStream>) -> Result<Box<dyn ByteStream>, String> {
     match identity::get() {
         Some(identity) => Ok(Box::new(identity.encrypt(stream).await?)),
-        None => Ok(Box::new(stream)),
+        None => Ok(stream),
     }
 }
 
@@ -106,7 +119,7 @@ async fn exchange(
 
 /// Tells a refusal by TLS from a broken connection. A node checks the certificate of an operator only after
 /// the operator's side of the handshake has ended.
-fn exchange_error(error: AnyError) -> RequestError {
+pub(super) fn exchange_error(error: AnyError) -> RequestError {
     let text = ErrorChain(&*error).to_string();
     // If the alert arrives before the request is written, hyper wraps it in a second error.
     let mut causes = std::iter::successors(error.source(), |it| it.source());

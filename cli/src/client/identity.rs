@@ -1,16 +1,17 @@
 //! The keys with which this process connects to nodes.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_admin_api::{ErrorBody, ErrorCode};
-use quorate_client::{Client, ClientBuilder, CurveTransport};
+use quorate_client::{Client, ClientBuilder, CurveTransport, Transport, ZmqTransport};
+use quorate_http::server::ByteStream;
 use quorate_raft::network::tls::{ANY_NODE, Tls};
 use quorate_zmtp::ProtocolError;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
+use super::via::{self, ViaTransport};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
@@ -114,17 +115,39 @@ pub(crate) fn get() -> Option<&'static Identity> {
 /// Returns the builder of a client with the identity of this process.
 pub(crate) fn client(endpoints: Vec<String>) -> ClientBuilder {
     let builder = Client::builder(endpoints);
+    if let Some(via) = via::address() {
+        return builder.transport(ViaTransport { via, inner: transport() });
+    }
     match get() {
         Some(identity) => builder.transport(identity.transport.clone()),
         None => builder,
     }
 }
 
+/// Returns the transport for a direct connection with the identity of this process.
+pub(super) fn transport() -> Arc<dyn Transport> {
+    match get() {
+        Some(identity) => Arc::new(identity.transport.clone()),
+        None => Arc::new(ZmqTransport),
+    }
+}
+
+/// Returns false for the identity of a client. Plain connections need no certificate.
+pub(super) fn may_be_operator() -> bool {
+    get().is_none_or(|identity| identity.tls.is_some())
+}
+
+/// Returns false if the identity of this process cannot have the right to change the cluster.
+pub(super) fn may_be_administrator() -> bool {
+    let is_administrator = |tls: &Tls| tls.names().iter().any(|name| name.ends_with(".admin"));
+    get().is_none_or(|identity| identity.tls.as_ref().is_some_and(is_administrator))
+}
+
 impl Identity {
     /// Encrypts a connection to the admin port of a node.
     pub(crate) async fn encrypt(
         &self,
-        stream: TcpStream,
+        stream: Box<dyn ByteStream>,
     ) -> Result<impl AsyncRead + AsyncWrite + Unpin, String> {
         let tls = self.tls.as_ref().ok_or("the identity has no certificate")?;
         tls.connect(ANY_NODE, stream).await.map_err(|error| error.to_string())

@@ -45,6 +45,7 @@ impl KeyedConnection {
         failures: usize,
         deadline: Instant,
     ) -> Result<Self> {
+        super::via::check_client_port()?;
         let topology = discover(options, deadline).await?;
         let endpoints = topology.session_endpoints(options.endpoints());
         let mut module = [0; 32];

@@ -45,6 +45,7 @@ impl Session {
         deadline: Instant,
         configure: impl Fn(ClientBuilder) -> ClientBuilder,
     ) -> Result<Self> {
+        super::via::check_client_port()?;
         let connect = async |place: Option<ExpectedPlace>| {
             let left = time_left(deadline);
             let mut builder = identity::client(topology.session_endpoints(options.endpoints()))

@@ -125,7 +125,7 @@ fn statuses(nodes: &[SurveyedNode]) -> impl Iterator<Item = &Status> {
     nodes.iter().filter_map(|node| node.status.as_ref().ok())
 }
 
-fn members(status: &Status) -> impl Iterator<Item = Member> {
+pub(super) fn members(status: &Status) -> impl Iterator<Item = Member> {
     status.members.iter().map(|member| Member {
         node: NodeId(member.id),
         client: member.client.clone(),

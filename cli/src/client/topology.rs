@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use quorate_client::{NodeConnection, Topology, Transport as _, ZmqTransport};
+use quorate_client::{NodeConnection, Topology, Transport as _};
 use quorate_protocol::Nonce;
 use quorate_protocol::v2::{ClientMessage, Member, ServerMessage};
 use tokio::time::{Instant, timeout_at};
@@ -14,6 +14,7 @@ use super::admin_api::AdminClient;
 use super::any_node::{ADMIN_HINT, first_answer};
 use super::http::RequestError;
 use super::identity;
+use super::via::{self, ViaTransport};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
@@ -77,10 +78,21 @@ async fn discover_until(
     grace: Duration,
     is_enough: impl Fn(&Topology) -> bool,
 ) -> Result<DiscoveredTopology> {
+    // With --via, the members that this node knows take the place of the endpoints.
+    let mut best = match via::address() {
+        Some(via) => Some(via::topology(via, deadline).await?),
+        None => None,
+    };
+    let members = best.as_ref().map(|topology| topology.members.clone()).unwrap_or_default();
+    let endpoints = if best.is_some() { clients(&members) } else { endpoints };
+    let members = &members;
+    let answer = async move |endpoint: &str| match members.iter().find(|it| it.client == endpoint) {
+        Some(member) => via::ask(&member.admin, deadline).await.map_err(|error| error.to_string()),
+        None => ask(endpoint).await,
+    };
     let mut requests: FuturesUnordered<_> =
-        endpoints.iter().map(async |endpoint| (endpoint.clone(), ask(endpoint).await)).collect();
+        endpoints.iter().map(async |endpoint| (endpoint.clone(), answer(endpoint).await)).collect();
     let rank = |it: &Topology| (is_enough(it), leader(it).is_some(), !it.members.is_empty());
-    let mut best: Option<Topology> = None;
     let mut answers = Vec::new();
     while !best.as_ref().is_some_and(&is_enough)
         && let Ok(Some((endpoint, answer))) = timeout_at(deadline, requests.next()).await
@@ -126,15 +138,20 @@ async fn discover_until(
     Ok(DiscoveredTopology { topology, answers, results })
 }
 
+fn clients(members: &[Member]) -> Vec<String> {
+    members.iter().map(|member| member.client.clone()).collect()
+}
+
 fn leader(topology: &Topology) -> Option<&Member> {
     topology.members.iter().find(|member| Some(member.node) == topology.leader)
 }
 
 /// Connects to a client endpoint, with the identity of this process.
 pub(super) async fn connect(endpoint: &str) -> Result<NodeConnection, String> {
-    let connecting = match identity::get() {
-        Some(identity) => identity.transport.connect(endpoint.to_owned()),
-        None => ZmqTransport.connect(endpoint.to_owned()),
+    let inner = identity::transport();
+    let connecting = match via::address() {
+        Some(via) => ViaTransport { via, inner }.connect(endpoint.to_owned()),
+        None => inner.connect(endpoint.to_owned()),
     };
     connecting.await.map_err(|error| match error.source.downcast_ref().map(io::Error::kind) {
         Some(io::ErrorKind::Unsupported) => identity::NEEDS_IDENTITY.to_owned(),
@@ -182,7 +199,7 @@ impl DiscoveredTopology {
     /// Returns the endpoints at which a client can open a session, the leader's first.
     pub(crate) fn session_endpoints(&self, given: Vec<String>) -> Vec<String> {
         let leader = self.leader().map(|leader| leader.client.clone());
-        without_duplicates(leader.into_iter().chain(given))
+        without_duplicates(leader.into_iter().chain(self.reachable(given)))
     }
 
     /// Returns the endpoints of all nodes. Those that have just answered come first.
@@ -190,7 +207,12 @@ impl DiscoveredTopology {
         let members = self.topology.members.iter().map(|member| member.client.clone());
         let answered = self.answers.iter().filter(|(_, answer)| answer.is_ok());
         let answered = answered.map(|(endpoint, _)| endpoint.clone());
-        without_duplicates(answered.chain(given).chain(members))
+        without_duplicates(answered.chain(self.reachable(given)).chain(members))
+    }
+
+    /// A tunnel leads only to the endpoints of members.
+    fn reachable(&self, given: Vec<String>) -> Vec<String> {
+        if via::address().is_some() { clients(&self.topology.members) } else { given }
     }
 
     /// Sends a request to the leader, or to another node if the leader does not answer.

@@ -76,7 +76,7 @@ pub(crate) async fn run(args: &DoctorArgs, options: &GlobalArgs) -> Result {
     if let Err(problem) = crate::client::identity::check_operator() {
         checks.push(Check::warn("identity", problem.message, "quorate explain not-allowed"));
     }
-    if options.endpoints_given {
+    if options.endpoints_given || options.via.is_some() {
         checks.push(check_cluster(options).await);
     }
     let report = DoctorReport { checks };

@@ -105,6 +105,7 @@ async fn stale_query(
     options: &GlobalArgs,
     deadline: Instant,
 ) -> Result<(u64, UserPayload)> {
+    crate::client::via::check_client_port()?;
     check_place(options, deadline).await?;
     let topology = discover_members(options, deadline).await?;
     let converter = PayloadConverter::new(&topology);

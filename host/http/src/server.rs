@@ -1,6 +1,7 @@
 //! Accepts HTTP connections and serves them, within limits.
 
 mod places;
+mod tunnel;
 
 use std::io;
 use std::net::SocketAddr;
@@ -29,6 +30,7 @@ use tokio::time::{sleep, timeout};
 
 pub use self::places::Place;
 use self::places::Places;
+pub use self::tunnel::{TUNNEL_PROTOCOL, Tunnel};
 
 /// Time for the head of a request, including the idle time before it.
 const HEADER_TIME_MAX: Duration = Duration::from_secs(30);
@@ -359,9 +361,15 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
                 () = detaching.notified() => {}
             }
             let response = detached.lock().take();
-            if let Some(response) = response
-                && let Err(error) = write_detached(response, &mut writer, &self.driver).await
-            {
+            let Some(mut response) = response else { return };
+            let written = match response.extensions_mut().remove::<Tunnel>() {
+                Some(tunnel) => tokio::select! {
+                    ended = tunnel.run(reader.clone(), &mut writer) => ended,
+                    () = wait_unless_stopping(stopping.clone(), None, LAST_REQUEST_TIME) => Ok(()),
+                },
+                None => write_detached(response, &mut writer, &self.driver).await,
+            };
+            if let Err(error) = written {
                 tracing::debug!(%error, "an {} connection broke", options.name);
             }
         };

@@ -21,6 +21,7 @@ mod sessions;
 mod snapshots;
 mod state;
 mod status;
+mod tunnel;
 
 use std::sync::Arc;
 
@@ -76,6 +77,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
         .route("/v1/modules/{hash}/activate", post(modules::activate))
         .route("/v1/modules/{hash}/check", post(modules::check))
         .route("/v1/modules/{hash}/schema", get(modules::schema))
+        .route(tunnel::PATH, get(tunnel::open).post(tunnel::open))
         .route("/v1/log", get(log::log))
         .route("/v1/archive", get(log::archive))
         .route(backup::PATH, post(backup::receive))

@@ -67,7 +67,9 @@ struct VerifyOutput {
 
 pub(crate) async fn run(args: &BackupVerifyArgs, options: &GlobalArgs) -> Result {
     let result = verify(args, options).await;
-    if let Some(location) = args.archive.location().filter(|_| options.endpoints_given) {
+    if let Some(location) =
+        args.archive.location().filter(|_| options.endpoints_given || options.via.is_some())
+    {
         let restorable =
             result.as_ref().ok().map(|(it, _)| (it.timeline, it.from_us, it.complete_us));
         // An old timeline may have the id of the present cluster.

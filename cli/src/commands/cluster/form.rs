@@ -47,7 +47,7 @@ pub(crate) async fn run(args: &FormArgs, options: &GlobalArgs) -> Result {
 
 /// Nodes tell their admin addresses only once they are members. So this needs the default ports, or the flag.
 fn admin_addresses(args: &FormArgs, options: &GlobalArgs) -> Result<Vec<String>> {
-    if let Some(admin) = &args.admin {
+    if let Some(admin) = args.admin.as_ref().or(options.via.as_ref()) {
         return Ok(vec![admin.to_string()]);
     }
     let admin = |endpoint: &Endpoint| {

@@ -143,7 +143,8 @@ fn reads_all_data(request: &Request) -> bool {
 fn is_for_backup(request: &Request) -> bool {
     let paths = ["/v1/status", "/v1/log", "/v1/snapshots", super::backup::PATH];
     paths.iter().any(|path| is_below(request, path))
-        || (request.uri().path() == "/v1/members" && !is_change(request))
+        || (["/v1/members", super::tunnel::PATH].contains(&request.uri().path())
+            && !is_change(request))
 }
 
 /// Returns true if the request is for `path`, or for a path below it.

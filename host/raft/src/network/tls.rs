@@ -16,6 +16,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
@@ -216,11 +217,11 @@ impl Tls {
     /// # Errors
     /// If one side does not accept the other, or after 5 s. The other side may refuse the own
     /// certificate later: then the first read fails.
-    pub async fn connect(
+    pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         name: &str,
-        socket: TcpStream,
-    ) -> io::Result<client::TlsStream<TcpStream>> {
+        socket: S,
+    ) -> io::Result<client::TlsStream<S>> {
         let name = ServerName::try_from(name.to_owned());
         let name = name.map_err(|error: InvalidDnsNameError| io::Error::other(error))?;
         let connecting = TlsConnector::from(Arc::clone(&self.client)).connect(name, socket);

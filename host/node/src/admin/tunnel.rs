@@ -1,0 +1,50 @@
+//! `/v1/tunnel`: connects an operator who reaches only this node to a port of a member.
+//!
+//! This node only copies bytes. So the operator and the member check each other as on a direct connection.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::http::{Method, StatusCode};
+use quorate_admin_api::ErrorCode;
+use quorate_http::server::Tunnel;
+use quorate_zmtp::tcp::connect_tcp;
+use serde::Deserialize;
+
+use super::error::HttpError;
+use super::request::Params;
+use super::state::Admin;
+use super::status::status;
+
+pub(super) const PATH: &str = "/v1/tunnel";
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Deserialize)]
+pub(super) struct TunnelParams {
+    /// An address, exactly as the status of this node lists it.
+    to: String,
+}
+
+/// `GET` leads to an admin address, and `POST` to a client endpoint. The latter needs the right to change the
+/// cluster, because a client port may accept clients without a key.
+pub(super) async fn open(
+    admin: Admin,
+    method: Method,
+    Params(TunnelParams { to }): Params<TunnelParams>,
+) -> Result<Tunnel, HttpError> {
+    let driver = admin.driver.clone();
+    let Json(status) = status(admin).await;
+    let mut members = status.members.iter();
+    if !members.any(|it| to == *if method == Method::POST { &it.client } else { &it.admin }) {
+        let message = format!("node {} knows no member with this address", status.node_id);
+        return Err(HttpError::invalid(message));
+    }
+    let connected = tokio::select! {
+        connected = connect_tcp(to.strip_prefix("tcp://").unwrap_or(&to)) => connected,
+        () = driver.sleep(CONNECT_TIME_MAX) => Err(std::io::ErrorKind::TimedOut.into()),
+    };
+    connected.map(Tunnel::to).map_err(|error| {
+        let message = format!("node {} cannot connect to it: {error}", status.node_id);
+        HttpError::new(StatusCode::BAD_GATEWAY, ErrorCode::NotRunning, message)
+    })
+}

@@ -1,0 +1,86 @@
+//! `--via`: the CLI reaches a cluster through the admin port of one node.
+
+use std::net::TcpListener;
+use std::process::Output;
+
+use quorate_tests::{Cluster, Settings};
+
+/// Runs the CLI with an endpoint at which nothing answers. `identity` is empty for a cluster without keys.
+fn run(cluster: &Cluster, via: &str, identity: &str, line: &str) -> Output {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut command = cluster.quorate_command(&["--via", via]);
+    command.env("QUORATE_ENDPOINTS", format!("tcp://{}", silent.local_addr().unwrap()));
+    if !identity.is_empty() {
+        command.env("QUORATE_IDENTITY", cluster.keys().join(identity));
+    }
+    command.args(line.split(' ')).current_dir(cluster.folder()).output().unwrap()
+}
+
+#[track_caller]
+fn succeeded(output: Output) -> String {
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[track_caller]
+fn assert_fails(output: &Output, words: &[&str]) {
+    let text = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
+    assert!(!output.status.success() && words.iter().all(|word| text.contains(word)), "{text}");
+}
+
+#[tokio::test]
+async fn commands_work_through_a_follower_with_the_rights_of_the_operator() {
+    let settings = Settings { secure: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let follower = cluster.follower().await.unwrap();
+    let via = cluster.admin_address(follower).to_string();
+    let run = |identity, line| run(&cluster, &via, identity, line);
+
+    succeeded(run("admin", "call set key=a value=tunnelled"));
+    for line in ["query get key=a", "data get values a"] {
+        assert!(succeeded(run("admin", line)).contains("tunnelled"), "{line}");
+    }
+    for line in ["cluster hash", "limits set sessions-max=99", "snapshot save via.snapshot"] {
+        succeeded(run("admin", line));
+    }
+    succeeded(run("viewer", "cluster status"));
+    assert_fails(&run("viewer", "limits set sessions-max=1"), &["not-allowed", "viewer may look"]);
+    assert_fails(&run("viewer", "query get key=a"), &["not-allowed", "HTTP"]);
+    assert_fails(&run("billing", "query get key=a"), &["not-allowed", "HTTP"]);
+
+    // The leader has seen the operator, and not the follower.
+    let logs: String =
+        cluster.ids().into_iter().filter(|id| *id != follower).map(|id| cluster.log(id)).collect();
+    for (name, result) in [("viewer", "not-allowed"), ("admin", "ok")] {
+        let words = ["audit", "/v1/limits", name, result];
+        assert!(logs.lines().any(|line| words.iter().all(|word| line.contains(word))), "{logs}");
+    }
+}
+
+#[tokio::test]
+async fn commands_follow_a_new_leader_and_name_the_lost_node() {
+    let mut cluster = Cluster::start(3).await.unwrap();
+    let leader = cluster.wait_for_leader().await.unwrap();
+    let follower = cluster.follower().await.unwrap();
+    let via = cluster.admin_address(follower).to_string();
+    cluster.kill_node(leader).unwrap();
+    succeeded(run(&cluster, &via, "", "call set key=a value=1 --timeout 60s"));
+    assert_fails(&run(&cluster, &via, "", "cluster status"), &["cannot connect to it"]);
+    let dead = cluster.admin_address(leader).to_string();
+    assert_fails(&run(&cluster, &dead, "", "cluster status"), &["unreachable", "--via"]);
+}
+
+#[tokio::test]
+async fn tunnel_leads_only_to_members() {
+    let cluster = Cluster::start(1).await.unwrap();
+    let node = cluster.ids()[0];
+    let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
+    let addresses = [stranger.local_addr().unwrap(), cluster.raft_address(node)];
+    // A viewer may send GET, so that must not lead to a client port.
+    for address in addresses.iter().map(ToString::to_string).chain([cluster.endpoint(node)]) {
+        let (status, body) = cluster.get(node, &format!("/v1/tunnel?to={address}")).await.unwrap();
+        assert!(status == 400 && body.contains("knows no member"), "{address}: {status} {body}");
+    }
+    stranger.set_nonblocking(true).unwrap();
+    assert!(stranger.accept().is_err(), "the node has connected");
+}
