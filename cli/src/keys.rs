@@ -3,4 +3,5 @@
 pub(crate) mod authority;
 pub(crate) mod client_folder;
 pub(crate) mod cluster_folder;
+pub(crate) mod kubernetes;
 pub(crate) mod node_config;

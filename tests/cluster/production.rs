@@ -1,6 +1,7 @@
 //! Installs the Debian package, and runs the commands of the pages in docs/run/.
 
 mod backup;
+mod kubernetes;
 mod packages;
 mod seats;
 

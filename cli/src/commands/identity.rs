@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::error::{CliError, Result};
 use crate::keys::cluster_folder::{ClusterFolder, FIRST_OPERATOR, OperatorRole};
+use crate::keys::kubernetes::{RELEASE, Release, SECRET};
 use crate::keys::node_config::{CLIENT_PORT, Host, RAFT_PORT, node_config, parse_host};
 use crate::options::GlobalArgs;
 use crate::terminal::output::print_result;
@@ -23,7 +24,8 @@ directory in it. Whoever has the file ca.key can control the cluster.
 
 Examples:
   quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3
-  quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3 --seats 3")]
+  quorate identity new prod --node 10.0.0.1 --node 10.0.0.2 --node 10.0.0.3 --seats 3
+  quorate identity new orders --kubernetes orders.shop --seats 5")]
     New(NewIdentityArgs),
     /// Generate the identity of a further seat
     #[command(after_help = "\
@@ -85,6 +87,9 @@ pub(crate) struct NewIdentityArgs {
     /// Generate this many seats, whose nodes replace themselves if they lose their data. Implies --no-auto-form
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=SEAT_MAX))]
     seats: Option<u64>,
+    /// Write the Secret for this release of the Helm chart
+    #[arg(long, value_name = "RELEASE.NAMESPACE", requires = "seats", conflicts_with = "nodes")]
+    kubernetes: Option<Release>,
     /// The nodes form a cluster only by `quorate cluster form`
     #[arg(long)]
     no_auto_form: bool,
@@ -169,6 +174,9 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
         let text = format!("{} cannot be the name of a cluster", args.folder.display());
         CliError::input(text).hint("name a directory with at most 64 bytes")
     })?;
+    if let Some(release) = &args.kubernetes {
+        return new_release(&path, release, args.seats.unwrap_or(0), options);
+    }
     let mut nodes: Vec<(u64, &Host)> = Vec::new();
     for (id, host) in &args.nodes {
         let id = id.unwrap_or_else(|| nodes.last().map_or(1, |(last, _)| last + 1));
@@ -235,6 +243,30 @@ fn new(args: &NewIdentityArgs, options: &GlobalArgs) -> Result {
     print_result(&result, text, options)
 }
 
+fn new_release(path: &Path, release: &Release, seats: u64, options: &GlobalArgs) -> Result {
+    if seats < 3 {
+        return Err(CliError::input("the chart runs 3 or 5 pods, and each needs a seat")
+            .hint("use --seats 5"));
+    }
+    let cluster = ClusterFolder::create(path)?;
+    cluster.set_release(release)?;
+    cluster.add_operator(FIRST_OPERATOR, OperatorRole::Admin)?;
+    for seat in 1..=seats {
+        cluster.add_seat(seat, &[], None)?;
+    }
+    let result = json!({ "identity": path.join(FIRST_OPERATOR), "secret": path.join(SECRET) });
+    let (folder, Release { name, namespace }) = (path.display(), release);
+    let text = |_: &_| {
+        format!(
+            "Keep {folder}/ca.key secret: whoever has it can control the cluster. Install the nodes:\n  \
+             kubectl apply -f {folder}/{SECRET}\n  \
+             helm -n {namespace} install {name} packaging/helm\n  \
+             export QUORATE_IDENTITY={folder}/{FIRST_OPERATOR}"
+        )
+    };
+    print_result(&result, text, options)
+}
+
 fn seat(args: &SeatIdentityArgs, options: &GlobalArgs) -> Result {
     let hosts: Vec<String> = args.hosts.iter().map(Host::to_string).collect();
     let identity = ClusterFolder::open(&args.folder)?.add_seat(args.seat, &hosts, None)?;
@@ -296,12 +328,24 @@ fn remove(args: &IdentityNameArgs, options: &GlobalArgs) -> Result {
 
 fn renew(args: &IdentityFolderArgs, options: &GlobalArgs) -> Result {
     let renewed = ClusterFolder::open(&args.folder)?.renew()?;
-    let text = |_: &_| format!("copy the new tls.crt of each: {}", renewed.join(", "));
+    let text = |_: &_| match apply_secret(&args.folder) {
+        Some(apply) => format!("copy the new tls.crt of each operator, and {apply}"),
+        None => format!("copy the new tls.crt of each: {}", renewed.join(", ")),
+    };
     print_result(&json!({ "renewed": renewed }), text, options)
+}
+
+/// Returns advice for the operator after a change, if the cluster runs on Kubernetes.
+fn apply_secret(folder: &Path) -> Option<String> {
+    let advice = format!("update the Secret: kubectl apply -f {}", folder.join(SECRET).display());
+    folder.join(RELEASE).exists().then_some(advice)
 }
 
 /// Returns advice for the operator after a change of the file `clients`.
 fn copy_clients(folder: &Path) -> String {
+    if let Some(apply) = apply_secret(folder) {
+        return apply;
+    }
     let clients = folder.join(CLIENTS);
     format!("copy {} to the identity of each node, which reads it within 10 s", clients.display())
 }

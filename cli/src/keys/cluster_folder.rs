@@ -1,15 +1,19 @@
 //! The folder with all keys of a cluster, from `quorate identity new`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use quorate_node::identity::{AUTHORITIES, CERTIFICATE, CLIENTS, CURVE_KEYS, FILE_BYTES_MAX, KEY};
+use quorate_node::identity::{
+    AUTHORITIES, CERTIFICATE, CLIENTS, CURVE_KEYS, FILE_BYTES_MAX, KEY, seat_files,
+};
 use quorate_raft::network::tls::{node_name, node_names, seat_name, seat_names};
 use quorate_zmtp::curve::SecretKey;
 
 use super::authority::{Authority, generate_key};
+use super::kubernetes::{RELEASE, Release, SECRET};
 use crate::client::identity::read_tls;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
@@ -79,7 +83,44 @@ impl ClusterFolder {
         hosts: &[String],
         config: Option<&str>,
     ) -> Result<PathBuf> {
-        self.add_host(&seat_name(seat), &seat_names(seat, hosts), config)
+        let pod = self.release()?.map(|release| release.hosts(seat)).unwrap_or_default();
+        let names = seat_names(seat, &[hosts, &pod].concat());
+        let folder = self.add_host(&seat_name(seat), &names, config)?;
+        self.write_secret()?;
+        Ok(folder)
+    }
+
+    /// Makes the seats that are added from now on pods of this release.
+    pub(crate) fn set_release(&self, release: &Release) -> Result<()> {
+        create_file(&self.path.join(RELEASE), &format!("{release}\n"))
+    }
+
+    fn release(&self) -> Result<Option<Release>> {
+        let file = self.path.join(RELEASE);
+        if !file.exists() {
+            return Ok(None);
+        }
+        let release = read_text(&file, FILE_BYTES_MAX)?.trim().parse();
+        release.map(Some).map_err(|why| CliError::input(format!("{}: {why}", file.display())))
+    }
+
+    /// Writes the files of all seats into the Secret, if the cluster runs on Kubernetes.
+    fn write_secret(&self) -> Result<()> {
+        let Some(release) = self.release()? else { return Ok(()) };
+        let mut files = BTreeMap::new();
+        for name in [AUTHORITIES, CURVE_KEYS, CLIENTS] {
+            files.insert(name.to_owned(), read_text(&self.path.join(name), FILE_BYTES_MAX)?);
+        }
+        for folder in self.folders()? {
+            let seat =
+                folder.file_name().and_then(|it| it.to_str()?.strip_prefix("seat-")?.parse().ok());
+            // A client may have the name of a seat, but has no list of clients.
+            let Some(seat) = seat.filter(|_| folder.join(CLIENTS).exists()) else { continue };
+            for (name, file) in seat_files(seat).into_iter().zip([CERTIFICATE, KEY]) {
+                files.insert(name, read_text(&folder.join(file), FILE_BYTES_MAX)?);
+            }
+        }
+        replace_files(vec![(self.path.join(SECRET), release.secret(&files))])
     }
 
     fn add_host(&self, name: &str, names: &[String], config: Option<&str>) -> Result<PathBuf> {
@@ -171,6 +212,7 @@ impl ClusterFolder {
             renewed.push(name.to_owned());
         }
         replace_files(certificates)?;
+        self.write_secret()?;
         Ok(renewed)
     }
 
@@ -229,7 +271,8 @@ impl ClusterFolder {
     /// Changes the list of clients, and the copy of each node.
     fn edit_clients(&self, edit: impl Fn(&str) -> String) -> Result<()> {
         let lists = self.client_lists()?.into_iter();
-        replace_files(lists.map(|(file, clients)| (file, edit(&clients))).collect())
+        replace_files(lists.map(|(file, clients)| (file, edit(&clients))).collect())?;
+        self.write_secret()
     }
 
     /// Reads the list of clients, and the copy of each node.

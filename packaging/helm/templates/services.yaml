@@ -1,0 +1,27 @@
+{{- $selector := include "quorate.selector" (list . "node") }}
+# Gives each node a name.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ quote .Release.Name }}
+  labels: {{- $selector | nindent 4 }}
+spec:
+  clusterIP: None
+  # Nodes must find each other to become ready.
+  publishNotReadyAddresses: true
+  selector: {{- $selector | nindent 4 }}
+  ports:
+    - {name: client, port: 7400}
+    - {name: raft, port: 7401}
+    - {name: admin, port: 7402}
+---
+# Leads applications to any node that is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-http
+  labels: {{- $selector | nindent 4 }}
+spec:
+  selector: {{- $selector | nindent 4 }}
+  ports:
+    - {name: https, port: 7450, appProtocol: https}

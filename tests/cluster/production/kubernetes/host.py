@@ -1,0 +1,255 @@
+"""Takes the place of a kubelet and of cluster DNS: runs the pods of the API server with Podman.
+
+It knows nothing about Quorate. Everything about a container comes from the specification of its pod.
+"""
+
+import base64
+import os
+import re
+import shutil
+import signal
+import threading
+import time
+import traceback
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+from control_plane import ControlPlane, Json, run, start
+
+GATEWAY = "10.244.0.1"
+DOMAIN = "shop.svc.cluster.local"
+PODMAN_CONFIG = """
+[engine]
+runtime = "runc"
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+[containers]
+log_driver = "none"
+"""
+
+
+class Pod:
+    """A pod with one container, and a network namespace with an address that no pod had before."""
+
+    def __init__(self, host: "Host", pod: Json, number: int) -> None:
+        self.host, self.metadata, self.spec = host, pod["metadata"], pod["spec"]
+        (self.container,) = self.spec["containers"]
+        self.name: str = self.metadata["name"]
+        self.id, self.address = f"pod{number}", f"10.244.0.{number}"
+        self.directory = Path("pods", self.id).absolute()
+        self.claims = {
+            volume["name"]: host.claims[volume["persistentVolumeClaim"]["claimName"]]
+            for volume in self.spec["volumes"]
+            if "persistentVolumeClaim" in volume
+        }
+        self.failures = {"livenessProbe": 0, "readinessProbe": 1 << 20}
+        self.probed_at = dict.fromkeys(self.failures, 0.0)
+        self.status: Json = None
+        self.versions: dict[str, str] = {}
+        run("ip", "netns", "add", self.id)
+        run("ip", "link", "add", self.id, "up", "master", "pods", "type", "veth", "peer", "eth0", "netns", self.id)
+        commands = f"link set lo up\nlink set eth0 up\naddress add {self.address}/24 dev eth0\n"
+        run("ip", "-netns", self.id, "-batch", "-", stdin=commands)
+        self.write_volumes()
+        self.start()
+
+    def volume(self, name: str) -> Path:
+        return self.claims.get(name, self.directory / name)
+
+    def write_volumes(self) -> None:
+        """As in Kubernetes, root owns each volume, and `fsGroup` gives it to the group."""
+        group = self.spec["securityContext"]["fsGroup"]
+        for volume in self.spec["volumes"]:
+            directory = self.volume(volume["name"])
+            directory.mkdir(parents=True, exist_ok=True)
+            os.chown(directory, 0, group)
+            directory.chmod(0o2775)
+            if source := volume.get("secret"):
+                found = self.host.secrets[source["secretName"]]
+                files = {name: base64.b64decode(text) for name, text in found["data"].items()}
+            elif source := volume.get("configMap"):
+                found = self.host.config_maps[source["name"]]
+                files = {name: text.encode() for name, text in found["data"].items()}
+            else:
+                assert "emptyDir" in volume or volume["name"] in self.claims, volume
+                continue
+            if self.versions.get(volume["name"]) == found["metadata"]["resourceVersion"]:
+                continue
+            self.versions[volume["name"]] = found["metadata"]["resourceVersion"]
+            for name, content in files.items():
+                file = directory / "..new"
+                file.write_bytes(content)
+                file.chmod(source["defaultMode"] | 0o440)
+                file.rename(directory / name)
+
+    def variables(self) -> dict[str, str]:
+        fields = {f"metadata.labels['{key}']": value for key, value in self.metadata["labels"].items()}
+        fields["metadata.name"] = self.name
+        variables: dict[str, str] = {}
+        for variable in self.container["env"]:
+            if source := variable.get("valueFrom"):
+                value = fields[source["fieldRef"]["fieldPath"]]
+            else:
+                value = re.sub(r"\$\((\w+)\)", lambda found: variables.get(found[1], found[0]), variable["value"])
+            variables[variable["name"]] = value
+        return variables
+
+    def start(self) -> None:
+        user, rights = self.spec["securityContext"], self.container["securityContext"]
+        options = [f"--user={user['runAsUser']}:{user['runAsGroup']}", f"--group-add={user['fsGroup']}"]
+        options += [f"--cap-drop={capability}" for capability in rights["capabilities"]["drop"]]
+        if rights["readOnlyRootFilesystem"]:
+            options += ["--read-only", "--read-only-tmpfs=false"]
+        if not rights["allowPrivilegeEscalation"]:
+            options += ["--security-opt=no-new-privileges"]
+        if memory := self.container["resources"].get("limits", {}).get("memory"):
+            options += [f"--memory={memory.removesuffix('i')}"]
+        options += [f"--env={name}={value}" for name, value in self.variables().items()]
+        for mount in self.container["volumeMounts"]:
+            mode = "ro" if mount.get("readOnly") else "rw"
+            options += [f"--volume={self.volume(mount['name'])}:{mount['mountPath']}:{mode}"]
+        options += [f"--network=ns:/run/netns/{self.id}", f"--volume={self.host.resolver}:/etc/resolv.conf:ro"]
+        options += ["--rm", "--pull=never", f"--name={self.id}", f"--cgroup-parent={self.host.cgroup}"]
+        log = self.host.logs / f"{self.name}.{self.id}"
+        self.process = start(log, "podman", "run", *options, self.container["image"], *self.container["args"])
+
+    def passes(self, kind: str) -> bool:
+        probe = self.container.get(kind)
+        if not probe:
+            return True
+        if time.monotonic() >= self.probed_at[kind] + probe["periodSeconds"]:
+            self.probed_at[kind] = time.monotonic()
+            ports = {port["name"]: port["containerPort"] for port in self.container["ports"]}
+            url = f"http://{self.address}:{ports[probe['httpGet']['port']]}{probe['httpGet']['path']}"
+            try:
+                urllib.request.urlopen(url, timeout=probe["timeoutSeconds"]).close()
+                self.failures[kind] = 0
+            except OSError:
+                self.failures[kind] += 1
+        return bool(self.failures[kind] < probe["failureThreshold"])
+
+    def check(self) -> None:
+        """Probes the container, restarts it if necessary, and reports its status."""
+        self.write_volumes()
+        code, phase = self.process.poll(), "Running"
+        if code is None and not self.passes("livenessProbe"):
+            self.host.restarts.append(f"{self.name} is not live")
+            self.failures["livenessProbe"] = 0
+            self.end(0)
+        elif code is not None and self.spec["restartPolicy"] == "Never":
+            phase = "Failed" if code else "Succeeded"
+            assert code == 0, f"{self.name} has failed"
+        elif code is not None and time.monotonic() > self.probed_at["livenessProbe"] + 10:
+            self.host.restarts.append(f"{self.name} has exited with code {code}")
+            self.probed_at["livenessProbe"] = time.monotonic()
+            self.start()
+        is_ready = code is None and self.passes("readinessProbe")
+        if self.status != (phase, is_ready):
+            self.status = (phase, is_ready)
+            now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+            ready = {"type": "Ready", "status": str(is_ready), "lastTransitionTime": now}
+            status = {"phase": phase, "podIP": self.address, "podIPs": [{"ip": self.address}], "conditions": [ready]}
+            patch = {"metadata": {"uid": self.metadata["uid"]}, "status": status}
+            try:
+                self.host.api.request(f"/api/v1/namespaces/shop/pods/{self.name}/status", patch)
+            except urllib.error.HTTPError as error:
+                # The pod was deleted a moment ago, and another one may have its name.
+                assert error.code in (404, 409, 422), error
+                self.status = None
+
+    def end(self, seconds: int) -> None:
+        # Podman may not have created the container yet.
+        while self.process.poll() is None:
+            run("podman", "stop", "--ignore", f"--time={seconds}", self.id)
+            time.sleep(0.2)
+
+
+class Host:
+    def __init__(self, api: ControlPlane, image: Path, logs: Path, cgroup: str) -> None:
+        self.api, self.logs, self.cgroup = api, logs, cgroup
+        self.pods: dict[str, Pod] = {}
+        self.claims: dict[str, Path] = {}
+        self.secrets: Json = {}
+        self.config_maps: Json = {}
+        self.restarts: list[str] = []
+        # The addresses of the ready pods of each service.
+        self.services: dict[str, list[str]] = {}
+        self.error: str | None = None
+        self.last_number = 1
+        self.is_running = True
+        # Podman keeps its files in these directories.
+        Path("var-lib").mkdir()
+        run("mount", "--bind", "var-lib", "/var/lib")
+        for directory in ("/run", "/dev/shm"):
+            run("mount", "-t", "tmpfs", "tmpfs", directory)
+        Path("containers.conf").write_text(PODMAN_CONFIG)
+        os.environ["CONTAINERS_CONF"] = str(Path("containers.conf").absolute())
+        run("podman", "load", "--input", image)
+        run("ip", "link", "add", "pods", "address", "02:00:00:00:00:01", "up", "type", "bridge")
+        run("ip", "address", "add", f"{GATEWAY}/24", "dev", "pods")
+        self.resolver, self.names = Path("resolv.conf").absolute(), Path("names").absolute()
+        self.resolver.write_text(f"nameserver {GATEWAY}\nsearch {DOMAIN} svc.cluster.local cluster.local\noptions ndots:5\n")
+        self.names.touch()
+        options = ["--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--local=/#/"]
+        self.dns = start(logs / "dns", "dnsmasq", *options, f"--listen-address={GATEWAY}", f"--addn-hosts={self.names}")
+        self.thread = threading.Thread(target=self.keep_in_sync, daemon=True)
+        self.thread.start()
+
+    def keep_in_sync(self) -> None:
+        try:
+            while self.is_running:
+                self.sync_pods()
+                self.sync_names()
+                time.sleep(0.5)
+        except Exception:
+            self.error = traceback.format_exc()
+
+    def sync_pods(self) -> None:
+        wanted = {it["metadata"]["uid"]: it for it in self.existing("pods")}
+        claims = [it["metadata"] for it in self.existing("persistentvolumeclaims")]
+        self.claims = {claim["name"]: Path("volumes", claim["uid"]).absolute() for claim in claims}
+        self.secrets, self.config_maps = self.api.objects("secrets"), self.api.objects("configmaps")
+        for uid, pod in list(self.pods.items()):
+            # A lost volume leaves no time for a handover.
+            has_lost_volume = not set(pod.claims.values()) <= set(self.claims.values())
+            if has_lost_volume or uid not in wanted:
+                pod.end(0 if has_lost_volume else pod.spec["terminationGracePeriodSeconds"])
+                run("ip", "link", "delete", pod.id)
+                run("ip", "netns", "delete", pod.id)
+                del self.pods[uid]
+        for volume in Path("volumes").absolute().glob("*"):
+            if volume not in self.claims.values():
+                shutil.rmtree(volume)
+        for volume in self.claims.values():
+            (volume / "lost+found").mkdir(parents=True, exist_ok=True)
+        for uid, it in wanted.items():
+            needed = {volume.get("persistentVolumeClaim", {}).get("claimName") for volume in it["spec"]["volumes"]}
+            if uid not in self.pods and it["status"]["phase"] == "Pending" and needed <= {None, *self.claims}:
+                self.last_number += 1
+                self.pods[uid] = Pod(self, it, self.last_number)
+        for pod in self.pods.values():
+            pod.check()
+
+    def existing(self, kind: str) -> list[Json]:
+        return [it for it in self.api.objects(kind).values() if "deletionTimestamp" not in it["metadata"]]
+
+    def sync_names(self) -> None:
+        """Publishes the addresses that the controller manager has selected for each service."""
+        lines = []
+        for service, endpoints in self.api.objects("endpoints").items():
+            addresses = [it for subset in endpoints.get("subsets", []) for it in subset.get("addresses", [])]
+            self.services[service] = [it["ip"] for it in addresses]
+            lines += [f"{it['ip']} {it['hostname']}.{service}.{DOMAIN}\n" for it in addresses if "hostname" in it]
+        if self.names.read_text() != "".join(lines):
+            self.names.write_text("".join(lines))
+            self.dns.send_signal(signal.SIGHUP)
+
+    def pod(self, name: str) -> Pod | None:
+        return next((pod for pod in list(self.pods.values()) if pod.name == name), None)
+
+    def close(self) -> None:
+        self.is_running = False
+        self.thread.join()
+        for pod in self.pods.values():
+            pod.end(0)
