@@ -91,7 +91,8 @@ pub struct CurveAccess {
 
 impl CurveAccess {
     pub(crate) fn new(files: &CurveKeys, list: Option<&AccessList>) -> Self {
-        let clients = admitted(&files.clients, list.unwrap_or(&AccessList::default()));
+        let empty = AccessList::default();
+        let clients = admitted(&files.clients, list.unwrap_or(&empty));
         Self {
             cluster_keys: files.cluster_keys.clone(),
             clients: clients.into_iter().map(|it| (PublicKey::from_bytes(it.key), it)).collect(),
