@@ -10,7 +10,7 @@ def charge(payload: ChargesPayload, job: JobAttempt) -> ChargesJobResult:
     amount = payload["amount"]
     print("began", amount, flush=True)
     if amount == 2 and job.attempt == 1:
-        raise OSError("down")
+        raise StopIteration
     if amount == 3:
         job.give_up("declined")
     if amount == 4:

@@ -78,8 +78,12 @@ class _JobWorker:
 
     def run_in_threads(self, handler: abc.Callable[..., object]) -> None:
         def call(*job: object) -> object:
+            try:
+                result = handler(*job)
+            except _builtins.StopIteration as error:
+                # A future cannot hold this exception, so the attempt would never end.
+                raise _builtins.RuntimeError("the handler raised StopIteration") from error
             # The job of an `async` handler must not count as done before it has run.
-            result = handler(*job)
             return asyncio.run(result) if asyncio.iscoroutine(result) else result
 
         with _futures.ThreadPoolExecutor(self._concurrency) as threads:
@@ -161,7 +165,8 @@ class _JobWorker:
                 payload = _typed(request["payload"], f"job/{self._name}", None)
                 result = await self._handler(payload, job)
             report = {"outcome": "done", "result": result if self._has_result else None}
-        except Exception as error:
+        # After an exit, the job would keep its attempts, and end one worker after the other.
+        except (Exception, _builtins.SystemExit) as error:
             _LOG.exception("%s job %s", self._name, job.id)
             outcome = "given-up" if isinstance(error, _GivenUpError) else "failed"
             report = {"outcome": outcome, "error": _error_text(error)}
@@ -197,7 +202,7 @@ class _JobWorker:
         return None
 
 
-def _error_text(error: Exception) -> str:
+def _error_text(error: _builtins.BaseException) -> str:
     """The module keeps only 1,024 bytes, and refuses half a character."""
     return (str(error) or repr(error))[:1024].encode(errors="replace").decode()
 

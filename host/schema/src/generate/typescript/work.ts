@@ -198,7 +198,17 @@ class JobWorker {
 
 /** The module keeps only 1,024 bytes, and refuses half a character. */
 function jobErrorText(error: unknown): string {
-  const text = error instanceof Error ? error.message : String(error);
+  const parts: string[] = [];
+  // `fetch` has the reason in `cause`, and an `AggregateError` in `errors`.
+  for (let next = error; parts.length < 4; ) {
+    const { message, name, cause, errors } = (next ?? {}) as { [key: string]: unknown };
+    const own = typeof message === "string" ? message || String(name) : String(next);
+    if (!parts.some((part) => part.includes(own))) parts.push(own);
+    else break;
+    next = cause ?? (Array.isArray(errors) ? errors[0] : undefined);
+    if (next === undefined) break;
+  }
+  const text = parts.join(": ");
   return text.slice(0, 1024).replace(/\p{Cs}/gu, "?");
 }
 
