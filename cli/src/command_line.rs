@@ -9,8 +9,8 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use crate::client::call::CallArgs;
 use crate::commands::{
     access, backup, call, cluster, completion, config, console, data, dev, doctor, explain,
-    generate, identity, limits, man_pages, module, new, probe, query, repair, serve, service,
-    session, snapshot, stream, version, work,
+    generate, identity, limits, man_pages, module, new, probe, query, relay, repair, serve,
+    service, session, snapshot, stream, version, work,
 };
 use crate::compat;
 use crate::options::GlobalArgs;
@@ -83,6 +83,9 @@ pub(crate) enum Command {
     /// Show the services and their partitions
     #[command(subcommand)]
     Service(service::ServiceCommand),
+    /// Carry the messages between services, until Ctrl-C or SIGTERM
+    #[command(after_help = relay::HELP)]
+    Relay(relay::RelayArgs),
     /// Generate the identities of nodes, operators and clients
     #[command(subcommand)]
     Identity(identity::IdentityCommand),

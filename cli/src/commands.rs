@@ -20,6 +20,7 @@ pub(crate) mod module;
 pub(crate) mod new;
 pub(crate) mod probe;
 pub(crate) mod query;
+pub(crate) mod relay;
 pub(crate) mod repair;
 pub(crate) mod serve;
 pub(crate) mod service;

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use clap::CommandFactory as _;
 use quorate_runtime::build::BuildInfo;
 
-use crate::client::{online, online_with_partitions};
+use crate::client::{online, online_with_all, online_with_partitions};
 use crate::command_line::{Cli, Command};
 use crate::commands::*;
 use crate::error::Result;
@@ -66,6 +66,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Session(command) => session::run(command, options),
         Command::Cluster(command) => cluster::run(command, options),
         Command::Service(command) => service::run(command, options),
+        Command::Relay(args) => online_with_all(relay::run(args, options), options),
         Command::Identity(command) => identity::run(command, options),
         Command::Access(command) => access::run(command, options),
         Command::Limits(command) => limits::run(command, options),

@@ -165,3 +165,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The archive has lost its oldest states before their retention was over.
+
+      - alert: QuorateMessagesStuck
+        expr: >-
+          quorate_relay_pair_stopped == 1 or quorate_relay_oldest_seconds > 60
+          or quorate_relay_sender_up == 0 or up{job=~"relay-quorate.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Messages between services may not arrive. `quorate service list` has the reason.

@@ -297,3 +297,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="QuorateUserKeys", job="quorate", instance="a"}', value: 1}
           - {labels: '{alertname="QuorateUserKeys", job="quorate", instance="b"}', value: 1}
+
+  - name: a pair stops, a message is old, a sender and a relay are down, and one pair is busy
+    interval: 1m
+    input_series:
+      - {series: 'quorate_relay_pair_stopped{job="relay-quorate", instance="a"}', values: 1x5}
+      - {series: 'quorate_relay_oldest_seconds{job="relay-quorate", instance="b"}', values: 70+60x5}
+      - {series: 'quorate_relay_sender_up{job="relay-quorate", instance="c"}', values: 0x5}
+      - {series: 'up{job="relay-quorate", instance="d"}', values: 0x5}
+      - {series: 'quorate_relay_oldest_seconds{job="relay-quorate", instance="e"}', values: 1x5}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="QuorateMessagesStuck", job="relay-quorate", instance="a"}', value: 1}
+          - {labels: '{alertname="QuorateMessagesStuck", job="relay-quorate", instance="b"}', value: 1}
+          - {labels: '{alertname="QuorateMessagesStuck", job="relay-quorate", instance="c"}', value: 1}
+          - {labels: '{alertname="QuorateMessagesStuck", job="relay-quorate", instance="d"}', value: 1}

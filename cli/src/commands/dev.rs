@@ -320,7 +320,7 @@ async fn serve<'a>(
     };
     let relaying = async {
         workshop.needs_relay().await;
-        messages::relay(&targets).await;
+        messages::relay(&targets).await
     };
     let histories = targets.iter().map(|it| Box::pin(it.history.keep(&it.running, &it.options)));
     let running_workers =
@@ -332,7 +332,7 @@ async fn serve<'a>(
         result = work => result,
         Err(error) = try_join_all(histories) => Err(error),
         Err(error) = try_join_all(running_workers) => Err(error),
-        () = Box::pin(relaying) => Ok(()),
+        result = Box::pin(relaying) => result,
     };
     // A worker closes its session, which would otherwise take jobs in the next run.
     join_all(workers.iter_mut().map(|(worker, _)| worker.stop())).await;

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 
 use crate::client::identity;
 use crate::commands::cluster::status::ClusterReport;
+use crate::commands::relay::status::stuck_pairs;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
@@ -97,9 +98,17 @@ impl ClusterRow {
             identity::scope(&options, Box::pin(ask))?.await
         };
         let report: Result<ClusterReport> = report.await;
+        let is_healthy = report.as_ref().is_ok_and(|report| report.problems().is_empty());
+        let pairs =
+            async { identity::scope(&options, Box::pin(stuck_pairs(&options, until)))?.await };
+        let pairs: Result<Vec<String>> = if is_healthy { pairs.await } else { Ok(Vec::new()) };
         let status = report.as_ref().ok().and_then(ClusterReport::newest_status);
         let (health, problems) = match &report {
-            Ok(report) if report.problems().is_empty() => (Health::Healthy, Vec::new()),
+            Ok(_) if is_healthy => match pairs {
+                Ok(stuck) if stuck.is_empty() => (Health::Healthy, stuck),
+                Ok(stuck) => (Health::Unhealthy, stuck),
+                Err(error) => (Health::Unknown, vec![error.message()]),
+            },
             Ok(report) if status.is_some() => (Health::Unhealthy, report.problems().to_vec()),
             Ok(report) => (Health::Unknown, report.problems().to_vec()),
             Err(error) => (Health::Unknown, vec![error.message()]),

@@ -1,0 +1,70 @@
+//! `quorate relay`: carries the messages between the services of a file.
+
+pub(crate) mod carrier;
+pub(crate) mod status;
+
+use std::net::SocketAddr;
+
+use axum::Router;
+use axum::http::header::CONTENT_TYPE;
+use axum::routing::get;
+use clap::Args;
+use quorate_node::admin::{HttpServer, serve};
+use quorate_runtime::metrics::CLASSIC_CONTENT_TYPE;
+use tokio::sync::watch;
+
+use self::carrier::Relay;
+use self::status::Outboxes;
+use crate::error::{CliError, Result, Slug};
+use crate::exit_code::Exit;
+use crate::local_node::runtime::driver;
+use crate::options::GlobalArgs;
+use crate::services::Services;
+use crate::terminal::signals::Signals;
+
+pub(crate) const HELP: &str = "\
+Serves all clusters in the file of services. The relay has no state, and a second one does no harm.
+In a secure cluster, it needs the identity of the client `relay`. See docs/run/services.md.
+
+Examples:
+  quorate relay
+  quorate relay --services production.toml --listen 0.0.0.0:7404";
+
+#[derive(Debug, Args)]
+pub(crate) struct RelayArgs {
+    /// Serve /metrics and /livez at this address, such as 0.0.0.0:7404
+    #[arg(long, value_name = "ADDRESS")]
+    listen: Option<SocketAddr>,
+}
+
+pub(crate) async fn run(args: &RelayArgs, options: &GlobalArgs) -> Result {
+    let mut signals = Signals::new()?;
+    let clusters = Services::read(options)?.clusters(options);
+    let clusters = clusters.iter().filter_map(|cluster| Some((cluster.place()?, cluster)));
+    let relay = Relay::new(clusters).await?;
+    let _server = match args.listen {
+        Some(address) => Some(serve_metrics(address, relay.outboxes()).await?),
+        None => None,
+    };
+    tokio::select! {
+        () = relay.run() => {}
+        () = signals.next_stop() => {}
+    }
+    relay.close().await;
+    Ok(Exit::OK)
+}
+
+async fn serve_metrics(
+    address: SocketAddr,
+    outboxes: watch::Receiver<Outboxes>,
+) -> Result<HttpServer> {
+    let scrape = move || {
+        let text = status::metrics(&outboxes.borrow());
+        async { ([(CONTENT_TYPE, CLASSIC_CONTENT_TYPE)], text) }
+    };
+    let router = Router::new().route("/metrics", get(scrape)).route("/livez", get(async || "ok\n"));
+    serve(address, "", router, None, driver()?).await.map_err(|error| {
+        let text = format!("cannot listen on {address} (--listen): {error}");
+        CliError::new(Exit::REFUSED, Slug::CannotListen, text)
+    })
+}
