@@ -29,6 +29,7 @@ use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
 
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
+const OPEN_TIME_MAX: Duration = Duration::from_secs(10);
 const ACCEPT_TIME_MAX: Duration = Duration::from_secs(5);
 const HTTP_HINT: &str = "without --via, or over the HTTP API, this identity can use the module";
 
@@ -157,7 +158,12 @@ impl Transport for ViaTransport {
     ) -> BoxFuture<'static, Result<NodeConnection, TransportError>> {
         let (via, inner) = (self.via, Arc::clone(&self.inner));
         Box::pin(async move {
-            let local = match local_port(via, &endpoint).await {
+            // The compiler cannot prove that the future of a tunnel is `Send`, so it stays on one thread.
+            let (runtime, target) = (tokio::runtime::Handle::current(), endpoint.clone());
+            let opened = tokio::task::spawn_blocking(move || {
+                runtime.block_on(async { timeout(OPEN_TIME_MAX, local_port(via, &target)).await? })
+            });
+            let local = match opened.await.unwrap_or_else(|error| Err(error.into())) {
                 Ok(local) => local,
                 Err(error) => return Err(TransportError { endpoint, source: Arc::new(error) }),
             };
@@ -171,7 +177,7 @@ impl Transport for ViaTransport {
 async fn local_port(via: &str, endpoint: &str) -> io::Result<SocketAddr> {
     let tunnel = open(via, Method::POST, endpoint).await;
     let tunnel = tunnel.map_err(|error| io::Error::other(error.to_string()))?;
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await?;
     let address = listener.local_addr()?;
     tokio::spawn(forward_once(listener, tunnel));
     Ok(address)

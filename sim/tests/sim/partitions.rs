@@ -96,7 +96,8 @@ fn calls_give_the_same_answers_and_stored_bytes_as_in_typescript() {
         match result {
             Ok(json) => {
                 let found: serde_json::Value = serde_json::from_slice(&json).unwrap();
-                let expected = step.get("ok").or(step.get("data")).expect("the step succeeds");
+                let expected =
+                    step.get("ok").or_else(|| step.get("data")).expect("the step succeeds");
                 for (theirs, ours) in
                     marks_and_times(expected).into_iter().zip(marks_and_times(&found))
                 {
