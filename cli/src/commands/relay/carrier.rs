@@ -7,7 +7,9 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
-use quorate_client::{CallError, CallRejection, Client, CurveTransport, NotAppliedReason};
+use quorate_client::{
+    CallError, CallRejection, Client, ConnectError, CurveTransport, NotAppliedReason,
+};
 use quorate_core::module::Trap;
 use quorate_guest::__private::protocol::{OutboxStatus, Query, Receipt};
 use quorate_guest::__private::relay::{Courier, Outcome, PairId, Request, Step, to_check};
@@ -194,6 +196,13 @@ impl Relay {
     async fn send(&self, Request { to, is_query, payload }: Request) -> Result<Outcome, String> {
         let link = self.links.get(&to).ok_or_else(|| format!("the relay does not know {to}"))?;
         let client = link.client()?;
+        if let Err(error) = client.connect().await {
+            // After a timeout, the client keeps trying.
+            if !matches!(error, ConnectError::TimedOut { .. }) {
+                link.client.take();
+            }
+            return Err(format!("{to} gives no answer: {error}"));
+        }
         let result = if is_query {
             client.query_bytes(payload).await.map(|it| it.answer)
         } else {
@@ -211,12 +220,7 @@ impl Relay {
             Err(CallError::NotApplied { reason: reason @ NotAppliedReason::TooLarge { .. } }) => {
                 Ok(Outcome::Trap(reason.to_string()))
             }
-            Err(error) => {
-                if matches!(error, CallError::SessionEnded { .. } | CallError::Stopped) {
-                    link.client.take();
-                }
-                Err(format!("{to} gives no answer: {error}"))
-            }
+            Err(error) => Err(format!("{to} gives no answer: {error}")),
         }
     }
 }
@@ -229,6 +233,7 @@ impl Link {
         }
         let mut builder = Client::builder(self.options.endpoints())
             .session_timeout(SESSION_TIMEOUT)
+            .connect_timeout(self.options.timeout)
             .call_timeout(self.options.timeout)
             .without_event_queue();
         if let Some(transport) = &self.transport {
