@@ -164,10 +164,10 @@ mod tests {
     }
 
     fn names(codec: &str, encode: impl Fn(&Command) -> Option<Vec<u8>>) -> FunctionNames {
-        let (command, unit) = (schemars::schema_for!(Command), json!({ "type": "null" }));
+        let command = schemars::schema_for!(Command);
         let document = json!({
-            "name": "test", "version": "1.0.0", "command": command, "jobs": { "mails": unit },
-            "response": unit, "query": unit, "answer": unit, "request": unit,
+            "name": "test", "version": "1.0.0", "command": command, "jobs": { "mails": null },
+            "response": null, "query": null, "answer": null, "request": null,
         });
         let schema = Schema::parse(document.to_string().as_bytes()).unwrap();
         let encode = |json: &str| Ok::<_, Infallible>(encode(&serde_json::from_str(json).unwrap()));
