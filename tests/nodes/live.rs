@@ -68,20 +68,23 @@ struct Api {
     api: SimulatedApi,
     stop: watch::Sender<bool>,
     accepts_clients: Arc<AtomicBool>,
+    clients_changed: watch::Sender<()>,
 }
 
 impl Api {
     fn of(host: &Host) -> Self {
         let accepts_clients = Arc::new(AtomicBool::new(true));
         let accepts = Arc::clone(&accepts_clients);
+        let clients_changed = watch::Sender::new(());
         let (api, stop) = host.http_api(Arc::new(NoNetwork), |options| {
             options.clients =
                 Arc::new(move |_| accepts.load(Ordering::Relaxed).then_some(None).ok_or("removed"));
+            options.clients_changed = clients_changed.subscribe();
             options.limits = ApiLimits::new(16).with_visitors(VISITORS_MAX);
             options.users.accepts_visitors = true;
             options.live_queries_max = LIVE_QUERIES_MAX;
         });
-        Self { api, stop, accepts_clients }
+        Self { api, stop, accepts_clients, clients_changed }
     }
 
     async fn open(&self, path: &str, headers: &str, body: &str) -> Events {
@@ -340,6 +343,7 @@ async fn stream_ends_when_its_client_is_removed_or_the_node_stops() {
     let api = Api::of(follower(&cluster).await);
     let (mut client, mut user) = (api.watch("c", "").await.0, api.watch("c", ANN).await.0);
     api.accepts_clients.store(false, Ordering::Relaxed);
+    api.clients_changed.send_replace(());
     assert_eq!(ending(&client.next().await.unwrap()), ("end", Some(401)));
     api.stop.send_replace(true);
     assert_eq!(user.next().await.unwrap().data["type"], "urn:quorate:stopping");
