@@ -3,6 +3,7 @@
 
 # Runs a command on the host of a seat.
 on() {
+    # shellcheck disable=SC2029 # The arguments are meant to expand here.
     ssh "root@10.0.0.$1" "${@:2}"
 }
 
