@@ -46,7 +46,7 @@ pub(super) fn load(options: &GlobalArgs) -> Result<()> {
     Ok(())
 }
 
-/// One node leads to one cluster, which would answer in the place of all others.
+/// Refuses `--via`, whose single cluster would answer in the place of all others.
 pub(super) fn refuse_for_services(options: &GlobalArgs) -> Result<()> {
     if options.via.is_none() {
         return Ok(());

@@ -51,7 +51,7 @@ pub(crate) struct ModuleSeries {
 #[derive(Debug)]
 struct SeriesByName {
     names: FunctionNames,
-    /// One for each name, and then one for [`OTHER`].
+    /// The metrics of each name, followed by those of [`OTHER`].
     series: Vec<FunctionSeries>,
 }
 

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 /// Handlers may send further messages, so [`Relays::finish`] needs several passes.
 const PASSES_MAX: u32 = 10_000;
 
-/// How many of 100 requests of a relay go wrong in [`Services::run`](crate::Services::run). The default is 10 for each.
+/// The percentages of a relay's requests that go wrong in [`Services::run`](crate::Services::run). The default is 10 for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Faults {
     /// The request, or its answer, never arrives.

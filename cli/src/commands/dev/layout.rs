@@ -16,7 +16,7 @@ const FILE_HEADER: &str = "# Written by `quorate dev`, which replaces this file 
 /// Name of a single service whose directory has no valid name.
 const DEFAULT_NAME: &str = "dev";
 
-/// One cluster: the only one, or a partition of a service.
+/// The plan for a service, or for one of its partitions.
 pub(super) struct ClusterPlan {
     /// The arguments with which `quorate dev` would run this cluster alone.
     pub(super) args: DevArgs,

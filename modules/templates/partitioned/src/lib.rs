@@ -34,7 +34,7 @@ pub enum BankError {
     TooLarge,
 }
 
-/// One partition of the bank.
+/// A partition of the bank.
 #[derive(Debug)]
 pub struct Bank;
 
