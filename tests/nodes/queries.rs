@@ -11,7 +11,7 @@ use quorate_core::stored_modules;
 use quorate_engine::{Config, Engine};
 use quorate_protocol::v2::{ClientMessage, Consistency, Outcome};
 use quorate_storage::memory_disk::MemoryDisk;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const CONSISTENCIES: [Consistency; 2] = [Consistency::Linearizable, Consistency::Stale];
 
@@ -77,4 +77,30 @@ async fn query_beyond_the_limit_is_overloaded_and_commands_continue() {
     for consistency in CONSISTENCIES {
         assert_eq!(query(&mut client, consistency).await, value("2"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_query_ends_with_the_next_entry_and_also_without_one() {
+    let cluster = Cluster::start().await;
+    let (mut writer, _) = cluster.create_session().await;
+    let mut reader = cluster.connect().await;
+    let host = &cluster.hosts[&cluster.leader().await];
+    let applied = || host.group.state().view().applied_index();
+    // Returns the virtual time until the answer.
+    let mut wait = async |index: u64| {
+        let (began, consistency) = (Instant::now(), Consistency::Linearizable);
+        let payload = format!(r#"{{"quorate.after":{index}}}"#).into_bytes();
+        reader.send(ClientMessage::Query { correlation: 1, consistency, payload }).await;
+        assert_eq!(reader.answer().await.1, Outcome::Success { payload: b"null".to_vec() });
+        began.elapsed().as_millis()
+    };
+    sleep(Duration::from_secs(3)).await;
+    assert!((500..=700).contains(&wait(applied()).await));
+    assert!(wait(applied() - 1).await < 50 && wait(u64::MAX).await < 50);
+    let write = async {
+        sleep(Duration::from_millis(220)).await;
+        assert_eq!(writer.call(1, set("a", "1")).await, done());
+    };
+    let (waited, ()) = tokio::join!(wait(applied()), write);
+    assert!((220..270).contains(&waited), "{waited}");
 }

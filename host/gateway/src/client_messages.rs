@@ -230,7 +230,7 @@ impl Gateway {
         let query =
             PendingQuery { connection: id, session, asker, correlation, payload, arrived_at };
         if consistency == Consistency::Stale {
-            self.queries.push(query);
+            self.accept_query(query);
         } else {
             self.reads.push(PendingRead::Query(query));
         }

@@ -59,6 +59,7 @@ mod session_opening;
 mod sessions;
 mod takeover;
 mod topology;
+mod waiting_queries;
 mod wire;
 pub mod zmtp_client_socket;
 
@@ -78,6 +79,7 @@ use reads::Reads;
 pub use takeover::MemberLevels;
 use takeover::Takeover;
 use topology::Topology;
+use waiting_queries::WaitingQueries;
 
 /// Events of clients that are handled before anything else gets its turn.
 const EVENTS_PER_TURN: usize = 256;
@@ -147,6 +149,7 @@ pub struct Gateway {
     entries: FuturesOrdered<BoxFuture<'static, CompletedEntry>>,
     reads: Reads,
     queries: QueryScheduler,
+    waiting: WaitingQueries,
     /// At most one takeover runs. One of an earlier term is repeated when it has ended.
     takeover: FuturesUnordered<BoxFuture<'static, Takeover>>,
     /// See [`Leader::lacks_space`].
@@ -190,6 +193,7 @@ impl Gateway {
             entries: FuturesOrdered::new(),
             reads: Reads::default(),
             queries: QueryScheduler::default(),
+            waiting: WaitingQueries::default(),
             takeover: FuturesUnordered::new(),
             lacks_space: false,
             next_tick: now + TICK,
@@ -257,6 +261,7 @@ impl Gateway {
                 self.handle_events(&mut events);
                 self.tick();
             }
+            self.end_waits();
             self.start_reads();
             self.propose().await;
         }

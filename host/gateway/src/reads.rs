@@ -113,7 +113,7 @@ impl Gateway {
                     leader.state.is_confirming_expiry = false
                 }
                 read if !round.is_confirmed => self.clients.refuse_read(read),
-                PendingRead::Query(query) => self.queries.push(query),
+                PendingRead::Query(query) => self.accept_query(query),
                 PendingRead::OpenSession { connection, nonce, opening } => {
                     leader.open_confirmed_session(connection, nonce, opening);
                 }
