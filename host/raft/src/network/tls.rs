@@ -85,7 +85,7 @@ fn host_name(host: &str) -> Option<String> {
     let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
     let is_reserved = host == ANY_NODE
         || named_node(std::slice::from_ref(&host)).is_some()
-        || [".admin", ".viewer"].iter().any(|role| host.ends_with(role));
+        || [".admin", ".viewer", ".backup"].iter().any(|role| host.ends_with(role));
     (!is_reserved && ServerName::try_from(&*host).is_ok()).then_some(host)
 }
 

@@ -65,7 +65,7 @@ fn own_certificate_is_checked() {
 fn host_of_a_node_gives_no_other_rights() {
     assert_eq!(node_names(2, "DB.example"), ["node", "db.example", "node-2"]);
     assert_eq!(node_names(2, "[::1]"), ["node", "::1", "node-2"]);
-    for host in ["Node-3", "node", "alice.admin", "bob.viewer", "*.example"] {
+    for host in ["Node-3", "node", "alice.admin", "bob.viewer", "nightly.backup", "*.example"] {
         assert_eq!(node_names(2, host), ["node", "node-2"], "{host}");
     }
 }
