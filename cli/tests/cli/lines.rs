@@ -1,6 +1,7 @@
 //! Imports commands with `quorate call --lines` and `quorate dev --seed`.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -74,6 +75,24 @@ fn each_line_is_applied_once_however_the_file_is_edited() {
     let journal = fs::read_dir(import.journals()).unwrap().next().unwrap().unwrap().path();
     fs::rename(&journal, journal.with_extension("other.json")).unwrap();
     import.check(&adding(&[1, 1, 10]), &[], (2, "was restored", 1123));
+}
+
+#[test]
+fn longer_pipe_is_not_taken_for_a_finished_one() {
+    let import = Import::new();
+    let pipe = |numbers: &[i64], flags: &[&str]| {
+        let mut call = Command::new(QUORATE);
+        call.args(["call", "--endpoints", &import.dev.endpoint, "--lines", "-"]).args(flags);
+        call.env("XDG_STATE_HOME", import.directory.path()).stdin(Stdio::piped());
+        let mut call = Process::spawn(&mut call);
+        call.stdin.take().unwrap().write_all(adding(numbers).as_bytes()).unwrap();
+        (call.wait().unwrap().code().unwrap(), value_of(&import.dev))
+    };
+    assert_eq!(pipe(&[1, -1], &[]), (2, 1));
+    assert_eq!(pipe(&[1, 10], &[]), (0, 11));
+    assert_eq!(pipe(&[1, 10], &[]), (0, 11));
+    assert_eq!(pipe(&[1, 10, 100], &[]), (2, 11));
+    assert_eq!(pipe(&[1, 10, 100], &["--from-line", "1"]), (0, 122));
 }
 
 #[test]

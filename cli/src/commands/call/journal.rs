@@ -34,6 +34,9 @@ pub(super) struct ImportState {
     pub(super) refusals: u32,
     /// The hash of the next command and the time of its first attempt, while its outcome is unknown.
     pub(super) pending: Option<(String, SystemTime)>,
+    /// The hash of all commands of a pipe, if the last run has reached its end.
+    #[serde(default)]
+    pub(super) finished: Option<String>,
 }
 
 pub(super) struct Journal {
@@ -44,18 +47,26 @@ pub(super) struct Journal {
 
 impl Journal {
     /// Opens or creates the file. The state of a new one has no id. With `is_reset`, the content is ignored.
+    /// Fails while another import has the file.
     pub(super) fn open(path: PathBuf, is_reset: bool) -> Result<Self> {
         let open = || -> io::Result<(File, ImportState)> {
             path.parent().map(fs::create_dir_all).transpose()?;
             let mut file =
                 File::options().read(true).write(true).create(true).truncate(false).open(&path)?;
+            file.try_lock()?;
             let mut text = String::new();
             if is_reset || file.read_to_string(&mut text)? == 0 {
                 return Ok((file, ImportState::default()));
             }
             Ok((file, serde_json::from_str(&text)?))
         };
-        let (file, state) = open().map_err(|error| unusable(&path, &error))?;
+        let (file, state) = open().map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => {
+                CliError::new(Exit::REFUSED, Slug::NotApplied, "the same import is running already")
+                    .hint("nothing was sent; wait until the other process has ended")
+            }
+            _ => unusable(&path, &error),
+        })?;
         Ok(Self { path, file, state })
     }
 
@@ -113,7 +124,7 @@ pub(super) fn states_in(directory: &Path, prefix: &str) -> Vec<ImportState> {
     files.filter_map(|file| serde_json::from_slice(&fs::read(file.path()).ok()?).ok()).collect()
 }
 
-fn chained(hash: &str, command: &str) -> String {
+pub(super) fn chained(hash: &str, command: &str) -> String {
     hex::encode(digest(&format!("{hash} {command}")))
 }
 
@@ -128,13 +139,16 @@ mod tests {
     #[test]
     fn pending_command_is_repeated_only_unchanged_and_in_time() {
         let directory = tempfile::tempdir().unwrap();
-        let open = || Journal::open(directory.path().join("journal"), false).unwrap();
-        let mut first = open();
+        let open = || Journal::open(directory.path().join("journal"), false);
+        let mut first = open().unwrap();
         first.advance("a");
         first.begin("b").unwrap();
+        assert_eq!(open().err().map(|error| error.exit()), Some(Exit::REFUSED));
+        let first_key = first.key();
+        drop(first);
 
-        let mut second = open();
-        assert_eq!(second.key(), first.key());
+        let mut second = open().unwrap();
+        assert_eq!(second.key(), first_key);
         assert!(second.matches(["a", "b", "c"].into_iter()));
         assert!(!second.matches(["a", "c"].into_iter()) && !second.matches(["a"].into_iter()));
         assert_eq!(second.begin("b"), Ok(()));
@@ -142,7 +156,7 @@ mod tests {
         assert_eq!(second.begin("b").unwrap_err().exit(), Exit::UNKNOWN);
 
         second.note_refusal();
-        assert_ne!(second.key(), first.key());
+        assert_ne!(second.key(), first_key);
         assert!(second.matches(["a", "c"].into_iter()));
     }
 }

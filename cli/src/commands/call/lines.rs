@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
 
-use super::journal::{ImportState, Journal, states_in};
+use super::journal::{ImportState, Journal, chained, states_in};
 use crate::client::identity;
 use crate::client::keyed::{KeyedConnection, KeyedOutcome, digest};
 use crate::client::partitions::{any_schema, check_place, describe, index_of, on_cluster};
@@ -30,6 +30,8 @@ pub(crate) struct Lines {
     name: String,
     /// Names the journal: the path, or for a pipe the first command.
     origin: String,
+    /// For a pipe, the hash of all commands.
+    pipe: Option<String>,
     /// Each command has the number of its line.
     commands: Vec<(usize, Box<RawValue>)>,
 }
@@ -70,8 +72,10 @@ impl Lines {
         let (_, first) =
             commands.first().ok_or_else(|| CliError::input(format!("{name} has no command")))?;
         let file = path.canonicalize().ok().filter(|it| it.is_file() && path != Path::new("-"));
+        let pipe =
+            file.is_none().then(|| hash(String::new(), commands.iter().map(|it| it.1.get())));
         let origin = file.map_or_else(|| first.get().to_owned(), |it| it.display().to_string());
-        Ok(Self { name, origin, commands })
+        Ok(Self { name, origin, pipe, commands })
     }
 
     /// Sends the commands that no earlier run has applied, or those from the line `from` on. Stops at the first
@@ -114,7 +118,10 @@ impl Lines {
             }
         }
         progress.end();
-        targets.iter().try_for_each(|target| target.journal.save())?;
+        for Target { journal, .. } in &mut targets {
+            journal.state.finished = self.pipe.clone().filter(|_| failure.is_none());
+            journal.save()?;
+        }
         let output = ImportOutput { applied, skipped: self.commands.len() - applied };
         failure.map_or(Ok(output), Err)
     }
@@ -177,12 +184,17 @@ impl Lines {
         if journal.state.id.is_empty() || reinstalled > journal.state.reinstalled {
             // Equal commands get equal idempotency keys on any machine, unless the user asks to send them again.
             let salt = format!("{reinstalled} {:?}", from.map(|_| SystemTime::now()));
-            let id = texts().fold(salt, |id, text| hex::encode(digest(&format!("{id} {text}"))));
+            let id = hash(salt, texts());
             let activation = activations.pop().unwrap_or_default();
             journal.state = ImportState { id, reinstalled, activation, ..ImportState::default() };
             for (_, json) in own.iter().take_while(|(line, _)| Some(*line) < from) {
                 journal.advance(json);
             }
+        }
+        // Only the user knows whether this is the earlier input with more lines, or a new one.
+        if journal.state.finished.is_some() && journal.state.finished != self.pipe {
+            let text = format!("{} begins like the input of a finished import", self.name);
+            return Err(CliError::input(text).hint(FROM_LINE_HINT));
         }
         if !journal.matches(texts()) {
             let sent = journal.state.done + usize::from(journal.state.pending.is_some());
@@ -301,6 +313,10 @@ async fn send(
         }
         sleep(RETRY_PAUSE).await;
     }
+}
+
+fn hash<'a>(salt: String, commands: impl Iterator<Item = &'a str>) -> String {
+    commands.fold(salt, |hash, command| chained(&hash, command))
 }
 
 fn state_directory() -> Result<PathBuf> {
