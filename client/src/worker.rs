@@ -197,6 +197,9 @@ async fn attempt<J: Payload, R: Payload, F: Future<Output = Result<R, JobError>>
     payload: Result<J, JobError>,
 ) {
     let (name, id) = (jobs.__names().0, job.id);
+    if !client.__is_due(name, id, job.attempt).await {
+        return;
+    }
     let renewed = renew(client, name, id, job.lease_seconds);
     let handled = AssertUnwindSafe(async { handler(payload?, job).await }).catch_unwind();
     let mut reports = tokio::select! {
@@ -222,6 +225,20 @@ async fn renew(client: &Client, name: &'static str, id: u64, lease_seconds: u32)
 }
 
 impl Client {
+    /// Returns false if an attempt need not run. A worker that was blocked for a whole lease gets the job again, and
+    /// then ends it with the result of the earlier attempt.
+    #[doc(hidden)]
+    pub async fn __is_due(&self, jobs: &str, job: u64, attempt: u32) -> bool {
+        attempt == 1
+            || !matches!(
+                self.__report(&mut JobReports::renewal(jobs, job)).await,
+                Err(CallError::Rejected {
+                    rejection: CallRejection::Application { code: Error::NOT_ASSIGNED, .. },
+                    ..
+                })
+            )
+    }
+
     /// Sends reports until the module takes one.
     #[doc(hidden)]
     pub async fn __report(&self, reports: &mut JobReports) -> Result<(), CallError> {

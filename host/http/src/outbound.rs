@@ -94,6 +94,18 @@ pub async fn exchange(
     request: Request<Bytes>,
     bytes_max: usize,
 ) -> Result<Response<Bytes>, AnyError> {
+    exchange_with(stream, request, |response| receive(response, bytes_max)).await
+}
+
+/// Like [`exchange`], but `read` gets the response before its body has arrived.
+///
+/// # Errors
+/// If the connection breaks before that, or `read` fails.
+pub async fn exchange_with<T, F: Future<Output = Result<T, AnyError>>>(
+    stream: Box<dyn ByteStream>,
+    request: Request<Bytes>,
+    read: impl FnOnce(Response<Incoming>) -> F,
+) -> Result<T, AnyError> {
     let (url, mut request) = (request.uri().clone(), request.map(Full::new));
     if let Some(authority) = url.authority() {
         request.headers_mut().insert(HOST, authority.as_str().parse()?);
@@ -101,8 +113,7 @@ pub async fn exchange(
     *request.uri_mut() = url.path_and_query().map_or("/", |path| path.as_str()).parse()?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut response =
-        pin!(async { receive(sender.send_request(request).await?, bytes_max).await });
+    let mut response = pin!(async { read(sender.send_request(request).await?).await });
     // The request makes progress only while the connection is polled. If both fail, the connection knows the cause.
     tokio::select! {
         response = &mut response => response,

@@ -1,8 +1,9 @@
 //! Workers in each language, and webhooks, for the typed jobs of one module on real nodes.
 //!
 //! The amount of a charge tells a worker what to do: 1 succeeds, 2 fails once, 3 is given up, and 4 takes longer
-//! than its lease.
+//! than its lease. 5 blocks the whole worker for that long, and 6 fails with something that is no usual error.
 
+use std::process::Command;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 
@@ -72,6 +73,16 @@ async fn check_worker(client: &Client, declined: &str) {
     assert_eq!(outcomes(client, last).await[last - 1], expected[0]);
 }
 
+/// Submits a job that blocks the worker, and one that fails in an unusual way at each attempt.
+async fn check_habits(client: &Client, lines: &Receiver<String>, error: &str) {
+    lines.try_iter().for_each(drop);
+    let last = charge(client, 5).await;
+    assert_eq!(outcomes(client, last).await[last - 1], "paid 5: attempt 1");
+    let last = charge(client, 6).await;
+    assert_eq!(outcomes(client, last).await[last - 1], format!("failed: {error}"));
+    assert_eq!(lines.try_iter().filter(|line| line.ends_with("began 5")).count(), 1);
+}
+
 /// Stops a worker while it runs a job, which must succeed at its first attempt.
 async fn check_stop(client: &Client, lines: &Receiver<String>, stop: impl FnOnce()) {
     lines.try_iter().for_each(drop);
@@ -98,7 +109,19 @@ async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
     assert_eq!(header("webhook-signature"), format!("v1,{}", STANDARD.encode(signature)));
     keys.lock().unwrap().push(key.to_owned());
     let attempt = keys.lock().unwrap().iter().filter(|other| *other == key).count();
-    let amount = serde_json::from_str::<Value>(&body).unwrap()["amount"].as_u64().unwrap();
+    let payload: Value = serde_json::from_str(&body).unwrap();
+    if let Some(mail) = payload.as_str() {
+        let (length, body) = match mail {
+            "binary" => (2, vec![0xff; 2]),
+            "long" => (1 << 20, vec![1; 1 << 20]),
+            "too long" => (2 << 20, vec![b'a'; 2 << 20]),
+            _ => (9, b"cut".to_vec()),
+        };
+        let head = format!("HTTP/1.1 200 \r\ncontent-length: {length}\r\n\r\n");
+        // The worker need not read all of it.
+        return drop(stream.write_all(&[head.as_bytes(), &body].concat()).await);
+    }
+    let amount = payload["amount"].as_u64().unwrap();
     if amount == 4 {
         tokio::time::sleep(SLOW).await;
     }
@@ -128,6 +151,7 @@ async fn workers_in_each_language_and_webhooks_end_each_job_once() {
     let client = Client::builder(endpoints.clone()).connect().await.unwrap();
 
     check_worker(&client, "failed: declined").await;
+    check_habits(&client, &lines, r#"no payment: {"status":"402"}"#).await;
     let replace = || project.write("worker/main.ts", "console.log('version 2');");
     check_stop(&client, &lines, replace).await;
     wait_for_line(&lines, "worker version 2");
@@ -140,6 +164,12 @@ async fn workers_in_each_language_and_webhooks_end_each_job_once() {
     let (mut python, lines) = Process::with_log(python);
     check_worker(&client, "failed: declined").await;
     check_stop(&client, &lines, || python.signal(Signal::TERM)).await;
+    assert!(python.wait().unwrap().success());
+    let mut python = project.command("python3");
+    python.args(["main.py", &format!("http://127.0.0.1:{}", port + 50), "async"]);
+    let (mut python, lines) = Process::with_log(python);
+    check_habits(&client, &lines, "the handler was cancelled").await;
+    python.signal(Signal::TERM);
     assert!(python.wait().unwrap().success());
 
     let ((stop, stopped), (began, lines)) = (oneshot::channel::<()>(), std::sync::mpsc::channel());
@@ -180,8 +210,27 @@ async fn workers_in_each_language_and_webhooks_end_each_job_once() {
             receive(listener.accept().await.unwrap().0, &keys).await;
         }
     };
+    let checks = async {
+        check_worker(&client, "failed: status 410: declined").await;
+        check_ignored_output(&client, work("mails"), &["binary", "long", "too long", "cut"]).await;
+    };
     tokio::select! {
         () = server => {}
-        () = check_worker(&client, "failed: status 410: declined") => {}
+        () = checks => {}
     }
+    let exec = project.quorate(&["work", "mails", "--exec", "sh", "--endpoints", &endpoints[0]]);
+    check_ignored_output(&client, exec, &[r"printf '\377'", "head -c 2000000 /dev/zero"]).await;
+}
+
+/// Mails have no result, so each is done at its first attempt, whatever the output is.
+async fn check_ignored_output(client: &Client, work: Command, mails: &[&str]) {
+    let (mut work, lines) = Process::with_log(work);
+    for mail in mails {
+        let id = call(client, json!({ "mail": { "to": mail } })).await;
+        let outcome = async || lines.try_iter().find(|line| line.contains("outcome="));
+        let outcome = wait_for("the mail has an outcome", outcome).await.unwrap();
+        assert_eq!(outcome, format!("job={id} attempt=1 outcome=done"), "{mail}");
+    }
+    work.signal(Signal::TERM);
+    work.wait().unwrap();
 }

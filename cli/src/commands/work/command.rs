@@ -25,6 +25,8 @@ const TERMINATION_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) enum CommandResult {
     /// The exit code was 0. Contains the output.
     Succeeded(String),
+    /// The work is done, but its output is no result. Contains the reason.
+    Unreadable(String),
     /// Contains the reason.
     Failed(String),
     /// The job is not tried again. Contains the reason.
@@ -38,10 +40,12 @@ enum OutputError {
     Unreadable(io::Error),
 }
 
-/// Runs `exec` for `job`. If the future is dropped, the command is killed.
+/// Runs `exec` for `job`. If the future is dropped, the command is killed. So is a command with too much output,
+/// unless `is_output_ignored` yields true.
 pub(super) async fn run(
     exec: &str,
     job: &Job,
+    is_output_ignored: impl Future<Output = bool>,
     mut stopped: watch::Receiver<()>,
 ) -> Result<CommandResult> {
     let mut child = spawn(exec, job)?;
@@ -51,7 +55,7 @@ pub(super) async fn run(
     };
     let payload = job.text();
     let finished = async {
-        let (output, ()) = tokio::join!(read(stdout), write(stdin, &payload));
+        let (output, ()) = tokio::join!(read(stdout, is_output_ignored), write(stdin, &payload));
         if output.is_err() {
             // The command may wait until someone reads the rest of its output.
             group.signal(Signal::KILL);
@@ -104,11 +108,21 @@ async fn write(mut stdin: ChildStdin, payload: &str) {
     }
 }
 
-async fn read(stdout: ChildStdout) -> Result<Vec<u8>, OutputError> {
+async fn read(
+    stdout: ChildStdout,
+    is_ignored: impl Future<Output = bool>,
+) -> Result<Vec<u8>, OutputError> {
     let mut output = Vec::new();
     let mut stdout = stdout.take(RESULT_BYTES_MAX + 1);
     stdout.read_to_end(&mut output).await.map_err(OutputError::Unreadable)?;
-    if output.len() as u64 > RESULT_BYTES_MAX { Err(OutputError::TooLong) } else { Ok(output) }
+    if output.len() as u64 <= RESULT_BYTES_MAX {
+        return Ok(output);
+    }
+    if !is_ignored.await {
+        return Err(OutputError::TooLong);
+    }
+    let rest = tokio::io::copy(stdout.get_mut(), &mut tokio::io::sink()).await;
+    rest.map(|_| Vec::new()).map_err(OutputError::Unreadable)
 }
 
 fn result(output: Result<Vec<u8>, OutputError>, status: ExitStatus) -> CommandResult {
@@ -125,7 +139,7 @@ fn result(output: Result<Vec<u8>, OutputError>, status: ExitStatus) -> CommandRe
     match (status.code(), status.signal()) {
         (Some(0), _) => match String::from_utf8(output) {
             Ok(result) => CommandResult::Succeeded(result),
-            Err(_) => CommandResult::Failed("the output is not UTF-8".to_owned()),
+            Err(_) => CommandResult::Unreadable("the output is not UTF-8".to_owned()),
         },
         (Some(code), _) => CommandResult::Failed(format!("exit code {code}")),
         (None, Some(signal)) => CommandResult::Failed(format!("ended by signal {signal}")),

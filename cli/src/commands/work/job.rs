@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::{CallError, CallRejection, Client};
+use quorate_gateway::place::{DESCRIBE_QUERY, Description};
 use quorate_guest::__private::JobReports;
 use quorate_guest::JobError;
+use quorate_schema::{Schema, Type};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
@@ -25,6 +27,8 @@ use crate::terminal::output::{print, print_json};
 const RESULT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Progress messages per lease. Each of them renews the lease.
 const RENEWALS_PER_LEASE: u32 = 3;
+/// A longer output might not fit into a command, so it is sent only to a module that reads it.
+const SHORT_OUTPUT_BYTES_MAX: usize = 4 << 10;
 
 /// Error code of a module if the session does not have the job any more. This is
 /// `Error::NOT_ASSIGNED` of quorate-guest.
@@ -185,6 +189,11 @@ impl JobRunner {
     }
 
     async fn run_to_outcome(&self, job: &Job) -> Result<(JobOutcome, Option<String>)> {
+        if let Some(name) = &self.name
+            && !self.client.__is_due(name, job.id, job.attempt).await
+        {
+            return Ok((JobOutcome::Late, None));
+        }
         let result = match (&self.exec, &self.webhook) {
             (None, None) => {
                 match self.format {
@@ -198,13 +207,21 @@ impl JobRunner {
                 () = self.renew_lease(job) => return Ok((JobOutcome::Late, None)),
             },
             (Some(exec), _) => tokio::select! {
-                result = command::run(exec, job, self.stopped.clone()) => result?,
+                result = command::run(exec, job, self.ignores_results(), self.stopped.clone()) => result?,
                 () = self.renew_lease(job) => return Ok((JobOutcome::Late, None)),
             },
         };
         let (result, is_final) = match result {
+            CommandResult::Succeeded(output)
+                if output.len() > SHORT_OUTPUT_BYTES_MAX && self.ignores_results().await =>
+            {
+                (Ok(String::new()), false)
+            }
             CommandResult::Succeeded(output) => (Ok(output), false),
-            CommandResult::Failed(error) => (Err(error), false),
+            CommandResult::Unreadable(_) if self.ignores_results().await => {
+                (Ok(String::new()), false)
+            }
+            CommandResult::Unreadable(error) | CommandResult::Failed(error) => (Err(error), false),
             CommandResult::GivenUp(error) => (Err(error), true),
             CommandResult::Stopped => return Ok((JobOutcome::GivenBack, None)),
         };
@@ -223,6 +240,17 @@ impl JobRunner {
             Err(ReportError::Other(error)) => return unsent_outcome(job, &error),
         };
         Ok((outcome, reports.error().map(str::to_owned)))
+    }
+
+    /// Returns true if the jobs are known to have no result. Asks each time, because a deployment can change that.
+    async fn ignores_results(&self) -> bool {
+        let Some(name) = &self.name else { return false };
+        let client = self.client.with_call_timeout(RESULT_TIMEOUT);
+        let Ok(described) = client.query_bytes(DESCRIBE_QUERY.to_vec()).await else { return false };
+        let description = serde_json::from_slice::<Description>(&described.answer).ok();
+        let schema =
+            description.and_then(|it| Schema::parse(it.schema?.to_string().as_bytes()).ok());
+        schema.is_some_and(|it| it.jobs.get(name).is_some_and(|jobs| jobs.result == Type::Null))
     }
 
     /// Renews the lease again and again. Returns when another worker has the job.

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hyper::{Request, Response, StatusCode, Uri};
-use quorate_http::outbound::{AnyError, Connector, exchange};
+use hyper::{Request, StatusCode, Uri};
+use quorate_http::outbound::{AnyError, Connector, exchange_with, receive};
 use ring::hmac;
 
 use super::command::CommandResult;
@@ -63,24 +63,29 @@ impl Webhook {
 
     /// The errors lack the URL, which may contain a secret.
     pub(super) async fn post(&self, job: &Job) -> CommandResult {
-        let response = match tokio::time::timeout(TIMEOUT, self.send(job)).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(error)) => return CommandResult::Failed(error.to_string()),
-            Err(_) => return CommandResult::Failed(format!("no response within {TIMEOUT:?}")),
+        let mut status = None;
+        let body = match tokio::time::timeout(TIMEOUT, self.send(job, &mut status)).await {
+            Ok(body) => body.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("no response within {TIMEOUT:?}")),
         };
-        let (status, body) = (response.status(), String::from_utf8_lossy(response.body()));
-        let error = || format!("status {}: {}", status.as_u16(), body.trim());
-        match status {
-            StatusCode::GONE => CommandResult::GivenUp(error()),
+        let Some(status) = status else {
+            return CommandResult::Failed(body.err().unwrap_or_default());
+        };
+        let error = || {
+            let text = body.as_ref().map_or_else(Into::into, |body| String::from_utf8_lossy(body));
+            format!("status {}: {}", status.as_u16(), text.trim())
+        };
+        match (status, body.as_deref().map(str::from_utf8)) {
+            (StatusCode::GONE, _) => CommandResult::GivenUp(error()),
             _ if !status.is_success() => CommandResult::Failed(error()),
-            _ => match str::from_utf8(response.body()) {
-                Ok(result) => CommandResult::Succeeded(result.to_owned()),
-                Err(_) => CommandResult::Failed("the response is not UTF-8".to_owned()),
-            },
+            (_, Ok(Ok(result))) => CommandResult::Succeeded(result.to_owned()),
+            (_, Ok(Err(_))) => CommandResult::Unreadable("the response is not UTF-8".to_owned()),
+            (_, Err(_)) => CommandResult::Unreadable(error()),
         }
     }
 
-    async fn send(&self, job: &Job) -> Result<Response<Bytes>, AnyError> {
+    /// Returns the body. Sets `status` as soon as it is known, because it counts even if the body is lost.
+    async fn send(&self, job: &Job, status: &mut Option<StatusCode>) -> Result<Bytes, AnyError> {
         let (key, body) = (job.key.as_deref().ok_or("the job has no key")?, job.payload.get());
         let time = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         let request = Request::post(self.url.clone())
@@ -91,7 +96,12 @@ impl Webhook {
             .header("webhook-timestamp", time)
             .header("webhook-signature", signatures(&self.secrets, key, time, body))
             .body(Bytes::from(body.to_owned()))?;
-        exchange(self.connector.connect(&self.url).await?, request, RESPONSE_BYTES_MAX).await
+        let stream = self.connector.connect(&self.url).await?;
+        let response = exchange_with(stream, request, |response| {
+            *status = Some(response.status());
+            receive(response, RESPONSE_BYTES_MAX)
+        });
+        Ok(response.await?.into_body())
     }
 }
 

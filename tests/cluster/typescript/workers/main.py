@@ -1,9 +1,10 @@
 # The amount of a charge says what to do; see ../workers.rs.
 
+import asyncio
 import sys
 import time
 
-from client import ChargesJobResult, ChargesPayload, JobAttempt, Payments
+from client import AsyncPayments, ChargesJobResult, ChargesPayload, JobAttempt, Payments
 
 
 def charge(payload: ChargesPayload, job: JobAttempt) -> ChargesJobResult:
@@ -18,4 +19,17 @@ def charge(payload: ChargesPayload, job: JobAttempt) -> ChargesJobResult:
     return {"receipt": f"attempt {job.attempt}"}
 
 
-Payments(sys.argv[1]).work.charges(charge, concurrency=4)
+async def charge_in_loop(payload: ChargesPayload, job: JobAttempt) -> ChargesJobResult:
+    print("began", payload["amount"], flush=True)
+    if payload["amount"] == 6 and job.attempt == 1:
+        sys.exit(1)
+    if payload["amount"] == 6:
+        raise asyncio.CancelledError
+    time.sleep(4)
+    return {"receipt": f"attempt {job.attempt}"}
+
+
+if "async" in sys.argv:
+    asyncio.run(AsyncPayments(sys.argv[1]).work.charges(charge_in_loop, concurrency=4))
+else:
+    Payments(sys.argv[1]).work.charges(charge, concurrency=4)

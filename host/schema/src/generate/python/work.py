@@ -71,7 +71,7 @@ class _JobWorker:
         self._has_result = has_result
         #: A cancelled job frees its slot in the module, but not here.
         self._slots = asyncio.Semaphore(concurrency)
-        self._attempts: set[asyncio.Task[None]] = set()
+        self._attempts: dict[asyncio.Task[None], tuple[object, _JobAttempt]] = {}
         #: The renewals of jobs that arrive while the worker stops. Otherwise they lose an attempt.
         self._held: set[asyncio.Task[None]] = set()
         self._stopping = asyncio.Event()
@@ -136,9 +136,10 @@ class _JobWorker:
                     request = isinstance(message, dict) and message.get(self._tag)
                     if request and (request["id"], request["attempt"]) not in recent:
                         recent.append((request["id"], request["attempt"]))
-                        attempt = asyncio.create_task(self._attempt(session, request))
-                        self._attempts.add(attempt)
-                        attempt.add_done_callback(self._attempts.discard)
+                        job = _JobAttempt(request)
+                        attempt = asyncio.create_task(self._attempt(session, request, job))
+                        self._attempts[attempt] = (session, job)
+                        attempt.add_done_callback(self._attempts.pop)
             except QuorateError as error:
                 if error.type in _WORKER_REFUSED:
                     raise
@@ -147,9 +148,17 @@ class _JobWorker:
                 if error.type in ("session-ended", "no-json"):
                     return
 
-    async def _attempt(self, session: _AsyncQuorate[Any, Any], request: dict[str, Any]) -> None:
-        job = _JobAttempt(request)
+    async def _wait_for_turn(self, session: _AsyncQuorate[Any, Any], job: _JobAttempt) -> None:
+        """A worker that was blocked for a lease gets the job again, but its first result counts."""
+        for task, (own, other) in list(self._attempts.items()):
+            if own is session and other.id == job.id and other.attempt < job.attempt:
+                while not (task.done() or other.is_lost):
+                    await asyncio.wait([task], timeout=1)
+        await self._send(session, job, {"outcome": "running"})
 
+    async def _attempt(
+        self, session: _AsyncQuorate[Any, Any], request: dict[str, Any], job: _JobAttempt
+    ) -> None:
         async def renew() -> None:
             while not job.is_lost:
                 await asyncio.sleep(request["lease-seconds"] / 3)
@@ -157,16 +166,17 @@ class _JobWorker:
 
         renewals = asyncio.create_task(renew())
         try:
+            if job.attempt > 1:
+                await self._wait_for_turn(session, job)
             async with self._slots:
                 if self._stopping.is_set() or job.is_lost:
                     if not job.is_lost:
                         self._held.add(asyncio.create_task(renew()))
                     return
                 payload = _typed(request["payload"], f"job/{self._name}", None)
-                result = await self._handler(payload, job)
+                result = await self._handle(payload, job)
             report = {"outcome": "done", "result": result if self._has_result else None}
-        # After an exit, the job would keep its attempts, and end one worker after the other.
-        except (Exception, _builtins.SystemExit) as error:
+        except Exception as error:
             _LOG.exception("%s job %s", self._name, job.id)
             outcome = "given-up" if isinstance(error, _GivenUpError) else "failed"
             report = {"outcome": outcome, "error": _error_text(error)}
@@ -180,6 +190,25 @@ class _JobWorker:
                 report = {"outcome": "failed", "error": refusal}
             else:
                 return
+
+    async def _handle(self, payload: object, job: _JobAttempt) -> object:
+        """Turns the ends of a handler that are no `Exception` into one, so that they cost an attempt."""
+
+        async def call() -> object:
+            try:
+                return await self._handler(payload, job)
+            except _builtins.SystemExit as error:
+                raise _builtins.RuntimeError(f"the handler has exited: {error}") from error
+
+        # In a task of its own, a cancelled handler differs from a cancelled worker.
+        task = asyncio.create_task(call())
+        try:
+            await asyncio.wait([task])
+        finally:
+            task.cancel()
+        if task.cancelled():
+            raise _builtins.RuntimeError("the handler was cancelled")
+        return task.result()
 
     async def _send(
         self, session: _AsyncQuorate[Any, Any], job: _JobAttempt, report: dict[str, Any]

@@ -103,6 +103,7 @@ class JobWorker {
       session.acknowledgesEvery = 5;
       // A session outlasts an outage, but its new stream repeats the last requests.
       const recent: string[] = [];
+      const turns = new Map<bigint, Promise<unknown>>();
       try {
         while (!signal.aborted) {
           try {
@@ -110,9 +111,15 @@ class JobWorker {
               const request = (parse(data) as Record<string, JobRequest> | null)?.[this.tag];
               if (!request || recent.includes(`${request.id} ${request.attempt}`)) continue;
               if (recent.push(`${request.id} ${request.attempt}`) > 64) recent.shift();
-              const attempt = this.attempt(session, request);
+              const lost = new AbortController();
+              const attempt = this.attempt(session, request, lost, turns.get(request.id));
+              const turn = Promise.race([attempt, aborted(lost.signal)]);
               this.attempts.add(attempt);
-              void attempt.then(() => this.attempts.delete(attempt));
+              turns.set(request.id, turn);
+              void attempt.then(() => {
+                this.attempts.delete(attempt);
+                if (turns.get(request.id) === turn) turns.delete(request.id);
+              });
             }
           } catch (error) {
             if (signal.aborted) return;
@@ -133,8 +140,13 @@ class JobWorker {
     return `quorate.jobs.${this.name}`;
   }
 
-  private async attempt(session: ClusterLink, request: JobRequest): Promise<void> {
-    const lost = new AbortController();
+  /** `earlier` settles when this worker's previous attempt at the job has ended or is lost. */
+  private async attempt(
+    session: ClusterLink,
+    request: JobRequest,
+    lost: AbortController,
+    earlier: Promise<unknown> | undefined,
+  ): Promise<void> {
     const giveUp = (reason: string) => {
       throw new JobGivenUp(reason);
     };
@@ -164,6 +176,11 @@ class JobWorker {
       isRenewing = false;
     };
     const renewals = setInterval(renew, Math.min(Number(request["lease-seconds"]), 3600) * 333);
+    // A worker that was blocked for a whole lease gets the job again, but its first result counts.
+    if (attempt > 1) {
+      await earlier;
+      await send({ outcome: "running" });
+    }
     while (this.busy.size >= this.concurrency) await Promise.race(this.busy);
     if (lost.signal.aborted) return clearInterval(renewals);
     if (this.isStopping) return void this.held.add(renewals);
@@ -202,7 +219,7 @@ function jobErrorText(error: unknown): string {
   // `fetch` has the reason in `cause`, and an `AggregateError` in `errors`.
   for (let next = error; parts.length < 4; ) {
     const { message, name, cause, errors } = (next ?? {}) as { [key: string]: unknown };
-    const own = typeof message === "string" ? message || String(name) : String(next);
+    const own = typeof message === "string" ? message || String(name) : thrownText(next);
     if (!parts.some((part) => part.includes(own))) parts.push(own);
     else break;
     next = cause ?? (Array.isArray(errors) ? errors[0] : undefined);
@@ -210,6 +227,16 @@ function jobErrorText(error: unknown): string {
   }
   const text = parts.join(": ");
   return text.slice(0, 1024).replace(/\p{Cs}/gu, "?");
+}
+
+/** `String` makes `[object Object]` of a plain object, and fails for one without a prototype. */
+function thrownText(value: unknown): string {
+  if (typeof value !== "object") return String(value);
+  try {
+    return JSON.stringify(value, (_, part) => (typeof part === "bigint" ? `${part}` : part)) ?? "";
+  } catch {
+    return `an object with ${Object.keys(value ?? {}).join(", ")}`;
+  }
 }
 
 interface NodeJsSignals {
