@@ -235,12 +235,15 @@ class Host:
         return [it for it in self.api.objects(kind).values() if "deletionTimestamp" not in it["metadata"]]
 
     def sync_names(self) -> None:
-        """Publishes the addresses that the controller manager has selected for each service."""
+        """Publishes the addresses of each service. The controller manager does that only for pods on a Node."""
         lines = []
-        for service, endpoints in self.api.objects("endpoints").items():
-            addresses = [it for subset in endpoints.get("subsets", []) for it in subset.get("addresses", [])]
-            self.services[service] = [it["ip"] for it in addresses]
-            lines += [f"{it['ip']} {it['hostname']}.{service}.{DOMAIN}\n" for it in addresses if "hostname" in it]
+        for name, service in self.api.objects("services").items():
+            spec = service["spec"]
+            pods = [pod for pod in self.pods.values() if spec["selector"].items() <= pod.metadata["labels"].items()]
+            pods = [pod for pod in pods if spec.get("publishNotReadyAddresses") or pod.status == ("Running", True)]
+            self.services[name] = [pod.address for pod in pods]
+            named = [pod for pod in pods if pod.spec.get("subdomain") == name]
+            lines += [f"{pod.address} {pod.spec['hostname']}.{name}.{DOMAIN}\n" for pod in named]
         if self.names.read_text() != "".join(lines):
             self.names.write_text("".join(lines))
             self.dns.send_signal(signal.SIGHUP)
