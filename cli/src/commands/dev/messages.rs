@@ -1,19 +1,16 @@
-//! Gives the clusters of `quorate dev` their places, and carries the messages between them.
+//! Guards the keys of partitions in `quorate dev`, and carries the messages between its clusters.
 
 use std::collections::BTreeMap;
 
 use quorate_schema::Schema;
-use serde_json::json;
 use tokio::time::Instant;
 
 use super::watch::Target;
-use crate::client::session::Session;
-use crate::client::topology::{discover, discover_members};
+use crate::client::topology::discover_members;
 use crate::commands::relay::carrier::Relay;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
-use crate::payload::by_name::{CallKind, active_schema};
-use crate::services::Place;
+use crate::payload::by_name::active_schema;
 
 pub(super) fn has_messages(schema: &Schema) -> bool {
     let has = |part: &str| schema.document()[part].as_object().is_some_and(|it| !it.is_empty());
@@ -39,20 +36,6 @@ pub(super) async fn check_keys(target: &Target<'_>, new: &Schema) -> Result<()> 
         }
         _ => Ok(()),
     }
-}
-
-/// Stores the place in a cluster. Repeating this changes nothing.
-pub(super) async fn set_place(target: &Target<'_>) -> Result<()> {
-    // The session must not expect the place yet.
-    let options = &target.options;
-    let options = &options.for_cluster(options.endpoints.clone(), options.identity.clone());
-    let deadline = Instant::now() + options.timeout;
-    let topology = discover(options, deadline).await?;
-    let session = Session::open(options, &topology, deadline, |builder| builder).await?;
-    let Place { service, partition, count } = &target.plan.place;
-    let place = json!({ "service": service, "partition": partition, "count": count });
-    let command = json!({ "quorate.place": place }).to_string().into_bytes();
-    session.run(CallKind::Command, command, false, deadline).await.map(drop)
 }
 
 /// Carries messages until it is cancelled.

@@ -21,6 +21,7 @@ use super::sources::{SourceState, Sources};
 use super::worker::WorkerFiles;
 use super::{DevArgs, clients, messages, module_log};
 use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};
+use crate::client::place::set_place;
 use crate::error::{CliError, Result, Slug};
 use crate::module_file::relative;
 use crate::module_file::schema::no_schema;
@@ -241,7 +242,7 @@ impl<'a, P: Project> Watch<'a, P> {
                     target.deploy_over_data(code, self.is_ready).await?
                 };
                 if needs_place {
-                    messages::set_place(target).await?;
+                    set_place(&target.options, &target.plan.place).await?;
                 }
                 Ok::<_, CliError>(output)
             };
