@@ -15,7 +15,7 @@ use quorate_guest::__private::protocol::{OutboxStatus, Query, Receipt};
 use quorate_guest::__private::relay::{Courier, Outcome, PairId, Request, Step, to_check};
 use quorate_guest::Place;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::status::Outboxes;
 use crate::client::identity;
@@ -24,9 +24,10 @@ use crate::options::GlobalArgs;
 use crate::services;
 use crate::terminal::escape::one_line;
 
-/// The pause between two looks at an outbox is a hundredth of the time since it last had a message, within these limits.
-const POLL_PAUSE_MIN: Duration = Duration::from_millis(2);
-const POLL_PAUSE_MAX: Duration = Duration::from_millis(50);
+/// Shortest time between two looks at an outbox. It limits the queries for a cluster that applies entries all the time.
+const LOOK_INTERVAL: Duration = Duration::from_millis(3);
+/// Pause between two looks at a node that cannot wait for an entry, because it is too old.
+const POLL_PAUSE: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Pause between two comparisons of senders and receivers, which find a restore while no message waits.
 const COMPARISON_PAUSE: Duration = Duration::from_secs(5);
@@ -91,13 +92,13 @@ impl Relay {
     async fn serve(&self, from: &Place) {
         let (mut known, mut resting) = (BTreeSet::new(), BTreeMap::new());
         let mut rounds = FuturesUnordered::new();
-        let (mut pause, mut busy_at, mut failure) = (Duration::ZERO, Instant::now(), None);
+        let (mut next_look, mut index, mut failure) = (Instant::now(), 0, None);
         loop {
             let mut look = Box::pin(async move {
-                sleep(pause).await;
-                self.outbox(from).await
+                sleep_until(next_look).await;
+                (Instant::now(), self.outbox(from).await)
             });
-            let status = loop {
+            let (looked_at, status) = loop {
                 tokio::select! {
                     status = &mut look => break status,
                     Some(route) = rounds.next() => {
@@ -110,9 +111,6 @@ impl Relay {
             let status = status.ok();
             let pairs = status.iter().flat_map(|it| &it.pairs).filter(|pair| pair.waiting > 0);
             let mut due: BTreeSet<_> = pairs.map(|pair| PairId::new(from, pair)).collect();
-            if !due.is_empty() {
-                busy_at = Instant::now();
-            }
             due.extend(self.doubtful.borrow_mut().extract_if(.., |id| id.from == *from));
             for id in due {
                 if known.insert(id.clone()) {
@@ -123,14 +121,31 @@ impl Relay {
                 }
             }
             // A module without messages has neither a place nor pairs, and one with messages soon has either.
-            pause = match &status {
-                Some(status) if *status != OutboxStatus::default() => {
-                    (busy_at.elapsed() / 100).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)
-                }
-                _ => RETRY_PAUSE,
-            };
+            let is_sender = status.as_ref().is_some_and(|it| *it != OutboxStatus::default());
             self.outboxes.send_modify(|all| drop(all.insert(from.clone(), status)));
+            next_look =
+                if is_sender { looked_at + LOOK_INTERVAL } else { Instant::now() + RETRY_PAUSE };
+            tokio::select! {
+                found = Box::pin(self.index_after(from, index, next_look)), if is_sender => index = found,
+                // The last look may have seen a message that this round has not.
+                Some(route) = rounds.next(), if is_sender => drop(resting.insert(route.id.clone(), route)),
+                else => {}
+            }
         }
+    }
+
+    /// Waits until `earliest`, and then until the cluster has applied an entry after `index`, or for a moment. Returns
+    /// the newest index.
+    async fn index_after(&self, cluster: &Place, index: u64, earliest: Instant) -> u64 {
+        sleep_until(earliest).await;
+        let query = format!(r#"{{"quorate.after":{index}}}"#).into_bytes();
+        if let Ok(client) = self.links[cluster].client()
+            && let Ok(answer) = client.query_bytes(query).await
+        {
+            return answer.applied_index.get();
+        }
+        sleep(POLL_PAUSE).await;
+        index
     }
 
     fn route(&self, id: PairId) -> Route {
