@@ -24,6 +24,7 @@ mod loops;
 mod machine;
 mod migrate;
 mod module_versions;
+mod partitions;
 mod queries;
 mod requests;
 mod session;
@@ -74,6 +75,8 @@ enum Command {
     Live(live::Arguments),
     /// Measure the delay of a job, and the jobs per second of one worker
     Jobs(jobs::Arguments),
+    /// Measure two partitions against one, and the messages between them
+    Partitions(partitions::Arguments),
     /// Measure new sessions, single requests, queries and idle sessions
     Sessions(sessions::Arguments),
     /// Measure the time until a killed leader is replaced
@@ -128,6 +131,7 @@ async fn measure() -> Result<()> {
         }
         Command::Live(arguments) => live::run(binary, &arguments).await,
         Command::Jobs(arguments) => jobs::run(binary, &arguments).await,
+        Command::Partitions(arguments) => partitions::run(binary, &arguments).await,
         Command::Sessions(arguments) => sessions::run(binary, &arguments).await,
         Command::Failover(arguments) => {
             failover::run(cluster::start(binary).await?, &arguments).await
