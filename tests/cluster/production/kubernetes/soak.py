@@ -295,7 +295,7 @@ def changes(host: Host) -> None:
     operator.follow("Upgrade")
     assert addresses.isdisjoint(host.services["orders"])
     operator.follow("Grow")
-    wait_for_members(host, {1, 1002, 3, 4, 5})
+    wait_for_members(host, {1, 1002, 3, 1004, 1005})
     assert not host.restarts, host.restarts
     operator.follow("Shrink")
     wait_for_members(host, {1, 1002, 3})
@@ -312,6 +312,7 @@ def recovers(host: Host) -> None:
     claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "orders-archive"}, "spec": spec}
     run("kubectl", "-n", "shop", "create", "-f", "-", stdin=json.dumps(claim))
     operator.follow("Back up")
+    wait_until("the backup copies the log", lambda: any(Path("volumes").glob("*/archive/*/log/*")))
     writer.stop()
 
     def is_in_archive() -> bool:
