@@ -209,6 +209,28 @@ async fn two_lost_disks_wait_for_a_repair() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn two_repaired_seats_notice_each_other_and_a_token_takes_no_seat() {
+    let mut cluster = start().await;
+    cluster.wait_until_equal().await;
+    let mut disks = Vec::new();
+    for seat in [1, 2, 3] {
+        disks.push((seat, cluster.stop_node(seat).await));
+    }
+    for (seat, disk) in disks.into_iter().take(2) {
+        let survivor =
+            Survivor::inspect(Arc::new(disk.clone()), Driver::simulation(1000 + seat, 0));
+        survivor.await.unwrap().begin_cluster().await.unwrap();
+        cluster.start_node(seat, disk).await;
+    }
+    let notices = |seat| cluster.hosts[&seat].group.other_cluster().is_some();
+    wait_until("each seat notices the other cluster", || notices(1) && notices(2)).await;
+    sleep(LONG).await;
+    let members = cluster.hosts[&1].group.members();
+    members.open_seat(2).await.unwrap();
+    assert!(seat_of(members.invite(None).await.unwrap().node_id) > 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn node_of_another_cluster_name_gets_no_seat() {
     let mut cluster = start().await;
     cluster.kill_node(2).await;

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_admin_api::Health;
 use quorate_core::query;
 use quorate_raft::NotLeader;
+use quorate_raft::network::other_cluster::Sighting;
 use quorate_raft::network::peer_client::ask_read_index;
 use quorate_raft::types::NodeId;
 use tokio::sync::watch;
@@ -185,7 +186,12 @@ fn update_metrics(node: &NodeContext, health: &Health) {
     metrics.is_leader.set((health.leader == Some(node.id())).into());
     metrics.voters.set(health.voters as i64);
     metrics.voters_answering.set(health.voters_answering as i64);
-    metrics.other_cluster.set(node.other_cluster.recent(node.driver.now()).is_some().into());
+    // The cluster calls the former self of a wiped seat until the seat has healed.
+    let is_healing = |it: &Sighting| {
+        node.settings.seat.is_some() && matches!(it, Sighting::CalledWithoutData { .. })
+    };
+    let sighting = node.other_cluster.recent(node.driver.now());
+    metrics.other_cluster.set(sighting.is_some_and(|it| !is_healing(&it)).into());
     metrics.refuses_clients.set(refusal_of_clients(node).is_some().into());
     metrics.disk_low.set(node.reserve.is_low().into());
 }

@@ -109,7 +109,11 @@ impl Members {
                     replaces: replaces.unwrap_or(0),
                 };
                 // The node must not count as the node of another one's seat.
-                while plan.members.keys().any(|node| seat_of(*node) == seat_of(plan.next_node)) {
+                let settings = &self.node.settings;
+                let seats = settings.peers.keys().filter(|_| settings.seat.is_some());
+                let taken: Vec<_> =
+                    plan.members.keys().chain(seats).map(|it| seat_of(*it)).collect();
+                while taken.contains(&seat_of(plan.next_node)) {
                     plan.next_node += 1;
                 }
                 plan.members.insert(plan.next_node, invited);

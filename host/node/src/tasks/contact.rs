@@ -10,7 +10,8 @@ use quorate_core::state::Fault;
 use quorate_raft::network::announced::AnnouncedAddresses;
 use quorate_raft::network::other_cluster::Sighting;
 use quorate_raft::network::peer_client::announce;
-use quorate_raft::types::Member;
+use quorate_raft::seat::seat_of;
+use quorate_raft::types::{Member, NodeId};
 
 use crate::context::NodeContext;
 use crate::start::error::StartError;
@@ -51,7 +52,8 @@ impl Contact {
         let reached = answers.values().filter(|answer| answer.cluster == cluster);
         *self.node.health_signs.reached.lock() = reached.map(|answer| answer.name.node).collect();
         self.announce(&answers).await;
-        for (member, Member { raft: address, .. }) in self.node.consensus.members() {
+        let members = self.node.consensus.members().into_iter().map(|(id, it)| (it.raft, id));
+        for (address, member) in members.chain(self.empty_seats()) {
             if answers.get(&address).is_some_and(|it| ![[0; 16], cluster].contains(&it.cluster)) {
                 self.node.other_cluster.seen(Sighting::Answered { member, address }, driver.now());
             }
@@ -61,14 +63,25 @@ impl Contact {
         stale_data_check::check(local_node, stale_data_check::log_end(log), &answers)
     }
 
-    /// Asks all members. Also tries the addresses in the configuration, unless all members answer.
+    /// Returns the configured seats without a member. Another repair or restore may have started a cluster there.
+    fn empty_seats(&self) -> Addresses {
+        let NodeContext { settings, consensus, .. } = &self.node;
+        let members = consensus.members();
+        let is_empty = |seat: &NodeId| members.keys().all(|node| seat_of(*node) != *seat);
+        let seats =
+            settings.peers.iter().filter(|(seat, _)| settings.seat.is_some() && is_empty(seat));
+        seats.map(|(seat, address)| (address.clone(), *seat)).collect()
+    }
+
+    /// Asks all members and empty seats. Also tries the other addresses in the configuration, unless all members answer.
     async fn ask_members(&mut self) -> Answers {
         let NodeContext { local_node, settings, consensus, .. } = &self.node;
         let mut members = consensus.members();
         if let Some(known) = members.remove(&self.node.id()).filter(|it| !it.raft.is_empty()) {
             self.former_addresses.insert(known.raft, self.node.id());
         }
-        let mut addresses = self.former_addresses.clone();
+        let mut addresses = self.empty_seats();
+        addresses.extend(self.former_addresses.clone());
         for (node, member) in &members {
             let newest = self.announced.newest(*node, member);
             addresses.extend([(newest.raft, *node), (member.raft.clone(), *node)]);
