@@ -144,6 +144,11 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
     let (session, secret) = old.session().unwrap();
     assert_fails(&run(&cluster, "access revoke billing --old-key"), 1, &["only one key"]);
     assert_fails(
+        &run(&cluster, "access rotate billing --ca keys --out new"),
+        2,
+        &["--is-operator"],
+    );
+    assert_fails(
         &run(&cluster, "access rotate billing --out keys/billing"),
         1,
         &["identity-exists"],
@@ -156,9 +161,10 @@ async fn rotated_client_of_the_file_keeps_its_name_and_its_session() {
     assert_eq!(rows(&cluster, "keys/viewer")[1..3], listed);
     old.call_bytes(kv::set("a", "1")).await.unwrap();
 
-    for _ in 0..2 {
-        succeeded(run(&cluster, "access revoke billing --old-key"));
-    }
+    succeeded(run(&cluster, "access revoke billing --old-key"));
+    let again = run(&cluster, "access revoke billing --old-key");
+    assert!(String::from_utf8_lossy(&again.stderr).contains("nothing was revoked now"));
+    succeeded(again);
     assert_admitted(&cluster, &nodes, "keys/billing", false).await;
     let new = client(&cluster, "new").resume(session, secret).connect().await.unwrap();
     assert_eq!(new.session(), Some((session, secret)));

@@ -129,6 +129,13 @@ async fn discover_until(
              default port 7400 (the ports for raft and admin use other protocols)",
         ));
     };
+    if topology.members.is_empty() && via::address().is_some() {
+        let text = "the node at --via has no data, and knows no member";
+        return Err(CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text).hint(
+            "try another node; the log of this one says what it waits for. Only a new cluster needs\n\
+             `quorate cluster form`, and lost data needs docs/recovery.md",
+        ));
+    }
     if topology.members.is_empty() {
         let text = "no node knows a member, so the cluster is not formed yet";
         return Err(CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text)

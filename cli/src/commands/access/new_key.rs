@@ -73,6 +73,9 @@ pub(crate) struct RotateArgs {
     /// Directory from `quorate identity new`, if the name is that of an operator
     #[arg(long, value_name = "DIR")]
     ca: Option<PathBuf>,
+    /// Confirm that a name of the file `clients` is that of an operator or viewer
+    #[arg(long, requires = "ca")]
+    is_operator: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -125,7 +128,7 @@ pub(super) async fn rotate(args: &RotateArgs, options: &GlobalArgs) -> Result {
     let mut rights = Rights::Client;
     let plan = async |list: &AccessInfo| {
         let keys = keys_of(list, name);
-        rights = rotated(keys.last().ok_or_else(|| unknown_name(name))?, args.ca.is_some())?;
+        rights = rotated(keys.last().ok_or_else(|| unknown_name(name))?, args)?;
         let own = folder.existing_key(rights)?;
         match &keys[..] {
             [_, newer] if is_among(own.as_ref(), &[*newer]) => return Ok(AccessRequest::default()),
@@ -153,11 +156,15 @@ pub(super) async fn rotate(args: &RotateArgs, options: &GlobalArgs) -> Result {
     print_identity(new_key(&folder, name, rights)?, &args.out, confirmed, &next, options)
 }
 
-/// Returns the rights of the key that succeeds `old`. Only `--ca` tells that a line of the file is an operator.
-fn rotated(old: &KeyInfo, has_authority: bool) -> Result<Rights> {
+/// Returns the rights of the key that succeeds `old`. A line of the file does not tell a client from an operator.
+fn rotated(old: &KeyInfo, args: &RotateArgs) -> Result<Rights> {
     use Rights::*;
     let name = &old.name;
-    match (Rights::from_name(&old.rights), has_authority) {
+    match (Rights::from_name(&old.rights), args.ca.is_some()) {
+        (Some(FileCommandQuery | FileQuery), true) if !args.is_operator => Err(CliError::input(
+            format!("the file `clients` does not say whether {name} is an operator"),
+        )
+        .hint("for an operator, add --is-operator; for a client, leave out --ca")),
         (Some(Client | FileCommandQuery), false) => Ok(Client),
         (Some(QueryOnly | FileQuery), false) => Ok(QueryOnly),
         (Some(FileCommand), false) => Ok(FileCommand),

@@ -39,6 +39,7 @@ pub(super) async fn run(args: &RevokeArgs, options: &GlobalArgs) -> Result {
     let name = args.name.as_str();
     // Another operator may rotate again meanwhile. The key that was new must not become the old one then.
     let mut chosen: Option<Vec<NamedKey>> = None;
+    let mut remaining = None;
     let plan = async |list: &AccessInfo| {
         let mut revoke = match (&chosen, args.old_key) {
             (Some(keys), true) => keys.clone(),
@@ -46,13 +47,20 @@ pub(super) async fn run(args: &RevokeArgs, options: &GlobalArgs) -> Result {
             (_, false) => all_keys(list, name).await?,
         };
         revoke.retain(|key| !list.revoked.contains(key));
+        if let ([only], None, true) = (&keys_of(list, name)[..], &chosen, args.old_key) {
+            remaining = Some(only.public_key.clone());
+        }
         chosen = Some(revoke.clone());
         Ok(AccessRequest { revoke, ..AccessRequest::default() })
     };
     let whose = if args.old_key { "the old key of " } else { "" };
     let confirmed =
         change(&format!("the cluster has revoked {whose}{name}"), options, plan).await?;
-    print_result(&confirmed, |it| format!("revoked on {}", it.nodes()), options)
+    let Some(key) = remaining else {
+        return print_result(&confirmed, |it| format!("revoked on {}", it.nodes()), options);
+    };
+    eprintln!("warning: nothing was revoked now; the only key of {name} still works: {key}");
+    print_result(&confirmed, |it| format!("earlier revocations hold on {}", it.nodes()), options)
 }
 
 fn old_key(list: &AccessInfo, name: &str) -> Result<Vec<NamedKey>> {

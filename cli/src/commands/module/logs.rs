@@ -6,6 +6,7 @@ use clap::Args;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use hyper::StatusCode;
 use quorate_admin_api::ModuleLine;
 use quorate_protocol::v2::Member;
 use serde::Serialize;
@@ -129,6 +130,7 @@ async fn follow(members: &[&Member], filter: &LogFilter, options: &GlobalArgs) -
             }
             // The node may restart, and then numbers its lines from 1 again.
             Err(RequestError::NotSent(_)) => request(position, 0, RETRY_PAUSE),
+            Err(RequestError::Refused(StatusCode::FORBIDDEN, error)) => return Err(error.into()),
             Err(_) => request(position, after, RETRY_PAUSE),
         });
     }

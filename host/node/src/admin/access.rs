@@ -160,9 +160,9 @@ pub(super) async fn authorize(
     request: Request,
     next: Next,
 ) -> Response {
-    let allowed = operator.check(&request);
+    let (allowed, is_read) = (operator.check(&request), !is_change(&request));
     let line = (is_change(&request) || reads_all_data(&request)).then(|| AuditLine {
-        operator,
+        operator: operator.clone(),
         method: request.method().clone(),
         path: request.uri().path().to_owned(),
         result: "no-answer".to_owned(),
@@ -170,7 +170,15 @@ pub(super) async fn authorize(
         is_needed: true,
     });
     let response = match allowed {
-        Ok(()) => next.run(request).await,
+        Ok(()) => match next.run(request).await {
+            // A long poll may outlast the operator's rights.
+            _ if is_read && !operator.is_listed(|_| true) => {
+                let message = format!("{} was revoked meanwhile", operator.certificate.name);
+                HttpError::new(StatusCode::FORBIDDEN, ErrorCode::NotAllowed, message)
+                    .into_response()
+            }
+            response => response,
+        },
         Err(refused) => refused.into_response(),
     };
     match line {
