@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_client::{CallError, StaleQueryError};
-use quorate_gateway::place::{DESCRIBE_QUERY, Description, ExpectedPlace};
+use quorate_gateway::place::{DESCRIBE_QUERY, Description, ExpectedPlace, StoredPlace};
 use quorate_guest::partition_of;
 use quorate_schema::{Kind, Schema};
 use quorate_zmtp::tcp::first_success;
@@ -65,7 +65,11 @@ pub(crate) async fn check_place(cluster: &GlobalArgs, deadline: Instant) -> Resu
     let topology = discover_members(cluster, deadline).await?;
     let check = async |endpoints| match describe(endpoints, deadline).await {
         Err(error) if error.slug() == Slug::NodeTooOld && expected.count == 1 => Ok(()),
-        found => expected.check(found?.0.place.as_ref()).map_err(wrong_place),
+        found => {
+            let stored = found?.0.place;
+            expected.check(stored.as_ref()).map_err(wrong_place)?;
+            check_service(cluster, stored)
+        }
     };
     match check(topology.all_endpoints(cluster.endpoints())).await {
         // The node may lag behind the leader.
@@ -73,6 +77,16 @@ pub(crate) async fn check_place(cluster: &GlobalArgs, deadline: Instant) -> Resu
             check(discover(cluster, deadline).await?.session_endpoints(cluster.endpoints())).await
         }
         result => result,
+    }
+}
+
+/// Refuses a cluster that has stored the name of another service. Nodes compare only the number and the count.
+pub(super) fn check_service(cluster: &GlobalArgs, stored: Option<StoredPlace>) -> Result<()> {
+    match (cluster.place(), stored) {
+        (Some(listed), Some(StoredPlace { service, .. })) if listed.service != service => {
+            Err(wrong_place(format!("the cluster belongs to {service}, not to {}", listed.service)))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -36,6 +36,11 @@ pub(crate) async fn is_unused(cluster: &GlobalArgs) -> Result<bool> {
         || ask_leader(cluster, UnconfirmedPolicy::Retry, get).await?.data.collections.is_empty())
 }
 
+/// Returns true if messages are stored, whatever module is active.
+pub(crate) async fn has_waiting_messages(cluster: &GlobalArgs) -> Result<bool> {
+    Ok(first_value("quorate.queue", cluster).await?.is_some())
+}
+
 async fn first_value(collection: &str, cluster: &GlobalArgs) -> Result<Option<String>> {
     let selection = EntrySelection { collection: collection.to_owned(), ..Default::default() };
     let get = async |admin: AdminClient| admin.entries(&selection).await;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::credentials::SessionCredentials;
 use super::identity;
-use super::partitions::{expected_place, wrong_place};
+use super::partitions::{check_service, describe, expected_place, wrong_place};
 use super::topology::DiscoveredTopology;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
@@ -59,6 +59,11 @@ impl Session {
             configure(builder).connect().await
         };
         let place = expected_place(options);
+        if place.is_some() {
+            // If no node answers, the attempt to connect says why.
+            let described = describe(topology.session_endpoints(options.endpoints()), deadline);
+            check_service(options, Box::pin(described).await.ok().and_then(|(it, _)| it.place))?;
+        }
         let client = match connect(place).await {
             // A release without partitions refuses the capability.
             Err(ConnectError::NoSession { end: SessionEndReason::Refused { message, .. } })

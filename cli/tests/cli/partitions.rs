@@ -137,6 +137,12 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
         bank.check("module deploy v1.wasm", 0, "bank 2 of 2: bank 1.0.0");
     }
     bank.check("call deposit account=carol", 0, "1\n");
+    let listed = fs::read_to_string(bank.directory.path().join("services.toml")).unwrap();
+    bank.write("renamed.toml", listed.replace("services.bank", "services.staging"));
+    let mut call = Command::new(QUORATE);
+    call.args("--services renamed.toml --service staging call deposit account=carol".split(' '));
+    let refused = call.current_dir(bank.directory.path()).output().unwrap().stderr;
+    assert!(String::from_utf8(refused).unwrap().contains("belongs to bank, not to staging"));
 
     let before = bank.active();
     bank.write("migrates.wasm", module(2, 2, "account"));
@@ -146,6 +152,7 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     for (wrong, place) in [(&[1, 0][..], " of 2 of bank"), (&[0], "partition 1 of 2 of bank")] {
         bank.list(wrong);
         bank.check("module deploy migrates.wasm", 1, place);
+        bank.check("service list", 5, place);
         for query in ["query total --all-partitions", "query total --all-partitions --stale"] {
             bank.check(query, 1, "error[wrong-place]");
         }

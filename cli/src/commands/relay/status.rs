@@ -8,6 +8,7 @@ use quorate_guest::Place;
 use tokio::time::{Instant, timeout_at};
 
 use crate::client::identity;
+use crate::client::place::has_waiting_messages;
 use crate::client::topology::discover;
 use crate::error::{CliError, Result};
 use crate::exit_code::Exit;
@@ -27,6 +28,12 @@ pub(crate) async fn stuck_pairs(options: &GlobalArgs, deadline: Instant) -> Resu
     match active_schema(&topology, deadline).await {
         Ok(schema) if schema.document()["outboxes"].is_object() => {}
         Err(error) if error.exit() == Exit::UNREACHABLE => return Err(error),
+        // A rollback can leave messages behind.
+        _ if has_waiting_messages(options).await? => {
+            let text =
+                "messages wait, but the active module has no outbox: deploy the one that sent them";
+            return Ok(vec![text.to_owned()]);
+        }
         _ => return Ok(Vec::new()),
     }
     // A stale query needs no session, which the module might refuse. The leader is asked first.

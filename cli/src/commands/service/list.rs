@@ -5,6 +5,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::client::identity;
+use crate::client::place::stored_place;
 use crate::commands::cluster::status::ClusterReport;
 use crate::commands::relay::status::stuck_pairs;
 use crate::error::{CliError, Result, Slug};
@@ -88,6 +89,19 @@ fn mark_shared_clusters(rows: &mut [ClusterRow]) {
     }
 }
 
+fn misplacement(listed: &Place, stored: Option<Place>) -> Option<String> {
+    match stored {
+        Some(stored) if stored != *listed => {
+            let Place { service, partition, count } = stored;
+            Some(format!("the cluster is partition {partition} of {count} of {service}"))
+        }
+        None if listed.count > 1 => {
+            Some("it has no place yet: deploy to the whole service".to_owned())
+        }
+        _ => None,
+    }
+}
+
 impl ClusterRow {
     async fn ask(place: Place, partition: &Partition, options: GlobalArgs, until: Instant) -> Self {
         let report = async {
@@ -99,8 +113,11 @@ impl ClusterRow {
         };
         let report: Result<ClusterReport> = report.await;
         let is_healthy = report.as_ref().is_ok_and(|report| report.problems().is_empty());
-        let pairs =
-            async { identity::scope(&options, Box::pin(stuck_pairs(&options, until)))?.await };
+        let pairs = Box::pin(async {
+            let misplaced = misplacement(&place, stored_place(&options).await?);
+            Ok(misplaced.into_iter().chain(stuck_pairs(&options, until).await?).collect())
+        });
+        let pairs = async { identity::scope(&options, pairs)?.await };
         let pairs: Result<Vec<String>> = if is_healthy { pairs.await } else { Ok(Vec::new()) };
         let status = report.as_ref().ok().and_then(ClusterReport::newest_status);
         let (health, problems) = match &report {
@@ -124,7 +141,7 @@ impl ClusterRow {
             module: module.map(|it| format!("{} {} ({:.8})", it.name, it.version, it.hash)),
             endpoints: options.endpoints(),
             http: partition.http.clone(),
-            place,
+            place: place.clone(),
         }
     }
 
