@@ -8,6 +8,7 @@
 mod documents;
 mod model;
 mod partitions;
+mod relay;
 mod steps;
 mod watch;
 

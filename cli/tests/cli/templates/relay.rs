@@ -1,0 +1,287 @@
+//! Four partitions of the template `partitioned` and two relays, as real processes, with faults.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use quorate_client::{Client, PartitionedClient};
+use quorate_guest::partition_of;
+use quorate_tests::{Cluster, DEADLINE, Process, Settings, succeed, wait_for, wait_until};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::{CrateDir, quorate, succeeded};
+
+const PARTITIONS: u32 = 4;
+const ACCOUNTS: usize = 16;
+const DEPOSIT: u64 = 1_000_000;
+
+struct Bank {
+    directory: TempDir,
+    module: Vec<u8>,
+    clusters: Vec<Cluster>,
+    relays: Vec<Process>,
+}
+
+fn settings() -> Settings {
+    // Twelve nodes share the cores.
+    let election_timeout = [Duration::from_secs(2), Duration::from_secs(4)];
+    Settings { election_timeout, ..Settings::default() }
+}
+
+fn build_module() -> Vec<u8> {
+    let dir = CrateDir::create("relayed-bank", "partitioned");
+    let lock = concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.lock");
+    fs::copy(lock, dir.folder.join("Cargo.lock")).unwrap();
+    let built = quorate(&dir.folder, &["module", "build", "--offline", "-o", "json"]);
+    let built: Value = serde_json::from_str(&succeeded("module build", &built)).unwrap();
+    fs::read(dir.folder.join(built["path"].as_str().unwrap())).unwrap()
+}
+
+impl Bank {
+    /// Starts the clusters and the relays, and opens the accounts.
+    async fn start() -> Self {
+        let (directory, module) = (TempDir::new().unwrap(), build_module());
+        let mut bank = Self { directory, module, clusters: Vec::new(), relays: Vec::new() };
+        for _ in 0..PARTITIONS {
+            bank.clusters.push(Cluster::start_with(settings()).await.unwrap());
+        }
+        bank.list_clusters();
+        succeed(&mut bank.deployment(0));
+        let client = bank.client().await;
+        for account in (0..ACCOUNTS).map(account) {
+            call(&client, &account, json!({ "open": { "account": account } })).await;
+            let deposit = json!({ "deposit": { "account": account, "amount": DEPOSIT } });
+            call(&client, &account, deposit).await;
+        }
+        bank
+    }
+
+    /// Writes the file of services, and starts the relays that read it.
+    fn list_clusters(&mut self) {
+        let table = |it: &Cluster| {
+            format!("[[services.bank.partitions]]\nendpoints = {:?}\n", it.endpoints())
+        };
+        let text: String = self.clusters.iter().map(table).collect();
+        fs::write(self.directory.path().join("services.toml"), text).unwrap();
+        self.relays = vec![self.relay(), self.relay()];
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = quorate_tests::quorate();
+        command.args(line.split(' ')).current_dir(self.directory.path());
+        command
+    }
+
+    fn relay(&self) -> Process {
+        Process::spawn(&mut self.command("relay"))
+    }
+
+    /// Returns the command that deploys the module with another hash for each version.
+    fn deployment(&self, version: u8) -> Command {
+        let custom_section = [0, 3, 1, b'v', version];
+        let file = self.directory.path().join("bank.wasm");
+        fs::write(file, [&self.module[..], &custom_section].concat()).unwrap();
+        self.command("--service bank module deploy bank.wasm --timeout 10m")
+    }
+
+    /// Returns the number of different modules that are active.
+    fn versions(&self) -> usize {
+        let active = |cluster: &Cluster| {
+            let list = succeed(&mut cluster.quorate_command(&["module", "list", "-o", "json"]));
+            serde_json::from_str::<Value>(&list).unwrap()["active"].to_string()
+        };
+        self.clusters.iter().map(active).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Kills a deployment after its first activation. Returns its version.
+    async fn interrupt_deployment(&self) -> u8 {
+        for version in 1..10 {
+            let (deployment, lines) = Process::with_log(self.deployment(version));
+            let activation = move || {
+                lines.iter().inspect(|it| println!("{it}")).any(|it| it.contains("is active since"))
+            };
+            assert!(tokio::task::spawn_blocking(activation).await.unwrap());
+            drop(deployment);
+            if self.versions() == 2 {
+                return version;
+            }
+        }
+        panic!("each deployment was faster than the signal");
+    }
+
+    async fn client(&self) -> PartitionedClient {
+        let builder = |it: &Cluster| Client::builder(it.endpoints()).call_timeout(DEADLINE);
+        let client = PartitionedClient::new(self.clusters.iter().map(builder)).unwrap();
+        client.connect().await.unwrap();
+        client
+    }
+
+    /// Waits until `service list` has this exit code and shows this text.
+    async fn wait_for_list(&self, code: i32, text: &str) {
+        let is_listed = async || {
+            let output = self.command("service list").output().unwrap();
+            let shown = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+            println!("{shown}");
+            output.status.code() == Some(code) && shown.contains(text)
+        };
+        wait_until(&format!("`service list` says {text}"), is_listed).await;
+    }
+}
+
+fn account(number: usize) -> String {
+    format!("account-{number}")
+}
+
+async fn call(client: &PartitionedClient, key: &str, command: Value) {
+    client.for_key(key).call_bytes(command.to_string().into_bytes()).await.unwrap();
+}
+
+async fn query(client: &Client, query: Value) -> Value {
+    let answer = client.query_bytes(query.to_string().into_bytes()).await.unwrap().answer;
+    serde_json::from_slice(&answer).unwrap()
+}
+
+async fn transfer(client: &PartitionedClient, from: &str, to: &str, amount: u64) {
+    call(client, from, json!({ "transfer": { "from": from, "to": to, "amount": amount } })).await;
+}
+
+async fn balance(client: &PartitionedClient, account: &str) -> u64 {
+    let answer = query(client.for_key(account), json!({ "balance": { "account": account } }));
+    answer.await.as_u64().unwrap()
+}
+
+async fn wait_for_messages(client: &PartitionedClient) {
+    for partition in client.partitions() {
+        let is_empty = async || {
+            let outbox = query(partition, json!({ "quorate.outbox": null })).await;
+            outbox["pairs"].as_array().unwrap().iter().all(|pair| pair["waiting"] == 0)
+        };
+        wait_until("no message waits", is_empty).await;
+    }
+}
+
+/// Random transfers, and the balances that they must lead to.
+struct Load {
+    balances: RefCell<[u64; ACCOUNTS]>,
+    count: Cell<u64>,
+    is_running: Cell<bool>,
+}
+
+impl Load {
+    async fn run(&self, client: &PartitionedClient, seed: u64) {
+        let mut random = fastrand::Rng::with_seed(seed);
+        while self.is_running.get() {
+            // A fifth of the receivers have no account, so their money must come back.
+            let (from, to) = (random.usize(..ACCOUNTS), random.usize(..ACCOUNTS * 5 / 4));
+            let [sender, receiver] = [from, to].map(|it| partition_of(&account(it), PARTITIONS));
+            if sender == receiver {
+                continue;
+            }
+            let amount = random.u64(1..100);
+            transfer(client, &account(from), &account(to), amount).await;
+            if to < ACCOUNTS {
+                self.balances.borrow_mut()[from] -= amount;
+                self.balances.borrow_mut()[to] += amount;
+            }
+            self.count.set(self.count.get() + 1);
+        }
+    }
+
+    async fn wait_for_progress(&self) {
+        let goal = self.count.get() + 100;
+        wait_until("the transfers go on", async || self.count.get() >= goal).await;
+    }
+}
+
+async fn cause_faults(bank: &mut Bank, load: &Load) {
+    let mut version = 0;
+    for round in 0..2 * PARTITIONS as usize {
+        load.wait_for_progress().await;
+        if round == PARTITIONS as usize {
+            version = bank.interrupt_deployment().await;
+        }
+        bank.relays[round % 2] = bank.relay();
+        let cluster = &mut bank.clusters[round % PARTITIONS as usize];
+        let leader = cluster.wait_for_leader().await.unwrap();
+        cluster.kill_node(leader).unwrap();
+        load.wait_for_progress().await;
+        cluster.restart_node(leader).unwrap();
+        cluster.wait_until_ready(leader).await.unwrap();
+    }
+    assert_eq!(bank.versions(), 2);
+    let mut deployment = bank.deployment(version);
+    tokio::task::spawn_blocking(move || succeed(&mut deployment)).await.unwrap();
+    assert_eq!(bank.versions(), 1);
+    load.wait_for_progress().await;
+    load.is_running.set(false);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn money_outlives_killed_leaders_and_relays_and_an_interrupted_deployment() {
+    let mut bank = Bank::start().await;
+    let client = bank.client().await;
+    let balances = RefCell::new([DEPOSIT; ACCOUNTS]);
+    let load = Load { balances, count: Cell::new(0), is_running: Cell::new(true) };
+    let transfers = join_all((0..4).map(|seed| load.run(&client, seed)));
+    join(transfers, Box::pin(cause_faults(&mut bank, &load))).await;
+
+    wait_for_messages(&client).await;
+    println!("{} transfers", load.count.get());
+    for (number, expected) in load.balances.take().into_iter().enumerate() {
+        assert_eq!(balance(&client, &account(number)).await, expected, "account {number}");
+    }
+    bank.wait_for_list(0, "healthy").await;
+    for cluster in &bank.clusters {
+        cluster.equal_hash().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn pairs_of_a_restored_partition_stop_and_say_why() {
+    let mut bank = Bank::start().await;
+    let [first, restored, third] = [1, 2, 3].map(|partition| {
+        (0..ACCOUNTS).map(account).find(|it| partition_of(it, PARTITIONS) == partition).unwrap()
+    });
+    let (client, data) = (bank.client().await, TempDir::new().unwrap());
+    let exchange = async |client: &PartitionedClient| {
+        transfer(client, &first, &restored, 100).await;
+        transfer(client, &restored, &third, 1).await;
+        wait_for_messages(client).await;
+    };
+    exchange(&client).await;
+    succeed(&mut bank.command("--service bank --partition 2 snapshot save old.snapshot"));
+    exchange(&client).await;
+
+    let mut restore = bank.command("snapshot restore old.snapshot");
+    succeed(restore.env("QUORATE_NODE__DATA_DIR", data.path().join("node-1")));
+    let settings = Settings { nodes: 1, data: Some(data.path().to_owned()), ..settings() };
+    bank.clusters[1] = Cluster::start_with(settings).await.unwrap();
+    bank.list_clusters();
+    // Both pairs stop although no message waits: that of the restored receiver, and that of the restored sender.
+    for receiver in [2, 3] {
+        bank.wait_for_list(5, &format!("the messages to self {receiver} have stopped")).await;
+    }
+    bank.wait_for_list(5, "restored").await;
+
+    let client = bank.client().await;
+    transfer(&client, &first, &restored, 10).await;
+    transfer(&client, &first, &third, 1000).await;
+    let has_arrived = async || (balance(&client, &third).await == DEPOSIT + 1002).then_some(());
+    wait_for("the other pairs go on", has_arrived).await.unwrap();
+    assert_eq!(balance(&client, &restored).await, DEPOSIT + 99);
+
+    for (sender, partition) in [(&first, 2), (&restored, 3)] {
+        let resume = json!({ "quorate.resume": { "service": "self", "partition": partition } });
+        call(&client, sender, resume).await;
+    }
+    exchange(&client).await;
+    assert_eq!(balance(&client, &restored).await, DEPOSIT + 99 + 10 + 99);
+    assert_eq!(balance(&client, &third).await, DEPOSIT + 1003);
+    bank.wait_for_list(0, "healthy").await;
+}
