@@ -110,7 +110,7 @@ pub(super) async fn open(
         {
             RequestError::Refused(status, body)
         }
-        // Whatever has happened to the tunnel, the member got nothing.
+        // The member got nothing, so each failure counts as not sent.
         error => not_sent(&error),
     })
 }

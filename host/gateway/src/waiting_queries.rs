@@ -25,7 +25,7 @@ fn known_index(payload: &[u8]) -> Option<u64> {
 }
 
 impl Gateway {
-    /// Takes a query that needs no further confirmation.
+    /// Queues a query that may run now, or holds it if it waits for an entry.
     pub(super) fn accept_query(&mut self, query: PendingQuery) {
         let known = known_index(&query.payload).filter(|_| matches!(query.asker, Asker::Client(_)));
         let Some(known) = known else { return self.queries.push(query) };

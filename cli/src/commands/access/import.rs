@@ -16,7 +16,7 @@ use crate::terminal::input::{name, read_text};
 use crate::terminal::output::print_result;
 
 pub(super) const HELP: &str = "\
-All keys keep working. Afterwards the files on the hosts no longer decide about these names. A line
+All keys keep working. For these names, the list then overrides the files on the hosts. A line
 is skipped if the list has other keys or rights for its name, or has revoked it.
 
 Examples:

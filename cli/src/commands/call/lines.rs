@@ -30,8 +30,8 @@ pub(crate) struct Lines {
     name: String,
     /// Names the journal: the path, or for a pipe the first command.
     origin: String,
-    /// For a pipe, the hash of all commands.
-    pipe: Option<String>,
+    /// The hash of all commands, if they come from a pipe.
+    pipe_hash: Option<String>,
     /// Each command has the number of its line.
     commands: Vec<(usize, Box<RawValue>)>,
 }
@@ -72,10 +72,10 @@ impl Lines {
         let (_, first) =
             commands.first().ok_or_else(|| CliError::input(format!("{name} has no command")))?;
         let file = path.canonicalize().ok().filter(|it| it.is_file() && path != Path::new("-"));
-        let pipe =
+        let pipe_hash =
             file.is_none().then(|| hash(String::new(), commands.iter().map(|it| it.1.get())));
         let origin = file.map_or_else(|| first.get().to_owned(), |it| it.display().to_string());
-        Ok(Self { name, origin, pipe, commands })
+        Ok(Self { name, origin, pipe_hash, commands })
     }
 
     /// Sends the commands that no earlier run has applied, or those from the line `from` on. Stops at the first
@@ -119,7 +119,7 @@ impl Lines {
         }
         progress.end();
         for Target { journal, .. } in &mut targets {
-            journal.state.finished = self.pipe.clone().filter(|_| failure.is_none());
+            journal.state.finished = self.pipe_hash.clone().filter(|_| failure.is_none());
             journal.save()?;
         }
         let output = ImportOutput { applied, skipped: self.commands.len() - applied };
@@ -192,7 +192,7 @@ impl Lines {
             }
         }
         // Only the user knows whether this is the earlier input with more lines, or a new one.
-        if journal.state.finished.is_some() && journal.state.finished != self.pipe {
+        if journal.state.finished.is_some() && journal.state.finished != self.pipe_hash {
             let text = format!("{} begins like the input of a finished import", self.name);
             return Err(CliError::input(text).hint(FROM_LINE_HINT));
         }

@@ -127,15 +127,15 @@ impl Relay {
                 if is_sender { looked_at + LOOK_INTERVAL } else { Instant::now() + RETRY_PAUSE };
             tokio::select! {
                 found = Box::pin(self.index_after(from, index, next_look)), if is_sender => index = found,
-                // The last look may have seen a message that this round has not.
+                // Look again after a round, which may have missed the newest message.
                 Some(route) = rounds.next(), if is_sender => drop(resting.insert(route.id.clone(), route)),
                 else => {}
             }
         }
     }
 
-    /// Waits until `earliest`, and then until the cluster has applied an entry after `index`, or for a moment. Returns
-    /// the newest index.
+    /// Waits until the cluster has applied an entry after `index`, and returns its newest index. The wait begins at
+    /// `earliest`, and the node ends it after half a second.
     async fn index_after(&self, cluster: &Place, index: u64, earliest: Instant) -> u64 {
         sleep_until(earliest).await;
         let query = format!(r#"{{"quorate.after":{index}}}"#).into_bytes();

@@ -89,6 +89,7 @@ fn mark_shared_clusters(rows: &mut [ClusterRow]) {
     }
 }
 
+/// Describes how the stored place of a cluster differs from its entry in the file.
 fn misplacement(listed: &Place, stored: Option<Place>) -> Option<String> {
     match stored {
         Some(stored) if stored != *listed => {

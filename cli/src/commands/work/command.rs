@@ -25,7 +25,7 @@ const TERMINATION_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) enum CommandResult {
     /// The exit code was 0. Contains the output.
     Succeeded(String),
-    /// The work is done, but its output is no result. Contains the reason.
+    /// The work is done, but its output cannot be read. Contains the reason.
     Unreadable(String),
     /// Contains the reason.
     Failed(String),
@@ -40,8 +40,8 @@ enum OutputError {
     Unreadable(io::Error),
 }
 
-/// Runs `exec` for `job`. If the future is dropped, the command is killed. So is a command with too much output,
-/// unless `is_output_ignored` yields true.
+/// Runs `exec` for `job`. If the future is dropped, the command is killed. Too much output kills it too,
+/// unless `is_output_ignored` returns true.
 pub(super) async fn run(
     exec: &str,
     job: &Job,
