@@ -553,7 +553,7 @@ async fn history_separates_the_commands_of_an_entry_and_leaves_out_failed_ones()
           (then (call $put (i32.const 65597) (i32.const 2) (i32.const 256) (i32.const 8)) unreachable))
         (i64.const 1))";
     let (cluster, backup) = start_with(Tally { step, ..Tally::new(1, 1) }.wasm(), 1 << 30).await;
-    let caller = Caller { name: "billing".to_owned(), may_command: true, may_query: true };
+    let caller = Caller { name: "billing".to_owned(), ..Caller::node() };
     let mut client = cluster.connect_as(caller).await;
     client.create().await;
     for (request, name) in [(1, b"b"), (2, b"a"), (3, b"b"), (4, b"a"), (5, b"a"), (9, b"a")] {

@@ -1,16 +1,22 @@
 //! Clients that have proven their identity with a key.
 
+use std::time::Duration;
+
+use crate::keyed_commands::{call, count};
 use crate::memory;
 use crate::queries::query;
 
 use memory::{Cluster, creation, done, rejection, set};
+use quorate_core::access::{AccessChange, RevokedKey};
+use quorate_gateway::acting_for::ActingFor;
 use quorate_gateway::client_socket::Caller;
 use quorate_protocol::v2::{ClientMessage, Consistency, Outcome, RejectReason, ServerMessage};
+use tokio::time::sleep;
 
 const LINEARIZABLE: Consistency = Consistency::Linearizable;
 
 fn caller(name: &str) -> Caller {
-    Caller { name: name.to_owned(), may_command: true, may_query: true }
+    Caller { name: name.to_owned(), ..Caller::node() }
 }
 
 #[tokio::test(start_paused = true)]
@@ -33,7 +39,7 @@ async fn session_belongs_to_the_client_that_created_it() {
 #[tokio::test(start_paused = true)]
 async fn client_without_rights_gets_no_session() {
     let cluster = Cluster::start().await;
-    let backup = Caller { name: "backup".to_owned(), may_command: false, may_query: false };
+    let backup = Caller { name: "backup".to_owned(), ..Caller::default() };
     let mut client = cluster.connect_as(backup).await;
     let refused = client.ask(creation([1; 16], 0, &[])).await;
     assert!(matches!(refused, ServerMessage::SessionRejected { .. }), "{refused:?}");
@@ -98,4 +104,51 @@ async fn session_with_capabilities_needs_the_right_to_send_commands() {
     reader.send(ClientMessage::ContinueSession { nonce, session, secret, received: None }).await;
     let answer = reader.next().await;
     assert!(is_refused(&answer), "{answer:?}");
+}
+
+/// A follower admits its clients of the HTTP API by the list that it has applied.
+#[tokio::test(start_paused = true)]
+async fn leader_refuses_a_revoked_key_that_a_node_still_admits() {
+    let cluster = Cluster::start().await;
+    cluster.make_leader(1).await;
+    let connect = async |key| {
+        let node = cluster.connect_as(Caller::node()).await;
+        for message in (ActingFor { name: "billing".to_owned(), key: Some([key; 32]) }).messages() {
+            node.send(message).await;
+        }
+        node
+    };
+    let mut stream = connect(1).await;
+    let credentials = stream.create().await;
+    let mut calls = connect(1).await;
+    assert!(matches!(query(&mut calls, LINEARIZABLE).await, Outcome::Success { .. }));
+
+    sleep(Duration::from_secs(5)).await;
+    let leader = &cluster.hosts[&1].group;
+    let time_us = || quorate_core::query::meta(&*leader.state().view()).unwrap().time_us;
+    let before_us = time_us();
+    let revoke = vec![RevokedKey { name: "billing".to_owned(), key: [1; 32] }];
+    leader.change_access(AccessChange { revoke, ..AccessChange::default() }).await.unwrap();
+    assert!(
+        time_us() > before_us + 4_000_000,
+        "a restore to an earlier time would include the change"
+    );
+    assert_eq!(stream.frame().await, None);
+    assert_eq!(query(&mut calls, LINEARIZABLE).await, Outcome::Forbidden);
+
+    for leader in [1, 2] {
+        cluster.make_leader(leader).await;
+        let mut revoked = connect(1).await;
+        assert_eq!(
+            rejection(revoked.try_resume(&credentials).await),
+            RejectReason::InvalidCapabilities
+        );
+        assert_eq!(
+            rejection(revoked.ask(creation([9; 16], 0, &[])).await),
+            RejectReason::InvalidCapabilities
+        );
+        assert_eq!(call(&mut revoked, count(1, b"a")).await, Outcome::Forbidden);
+        // The second key of the name goes on with the session.
+        connect(2).await.resume(&credentials).await;
+    }
 }

@@ -191,9 +191,7 @@ impl Gateway {
     fn act_for(&mut self, id: ConnectionId, client: String) {
         let connection = self.clients.connections.get_mut(id);
         match connection.filter(|it| it.caller.as_ref().is_some_and(Caller::is_node)) {
-            Some(connection) => {
-                connection.acts_for = Some(client).filter(|client| !client.is_empty());
-            }
+            Some(connection) => connection.acts_for.receive(client),
             None => self.close_for_protocol_error(id),
         }
     }

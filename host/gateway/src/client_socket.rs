@@ -35,9 +35,11 @@ impl ConnectionId {
 }
 
 /// A client that has proven its identity with a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Caller {
     pub name: String,
+    /// Its public key. `None` for a node.
+    pub key: Option<[u8; 32]>,
     pub may_command: bool,
     pub may_query: bool,
 }
@@ -48,7 +50,7 @@ impl Caller {
 
     /// Returns the caller for a node of the cluster, which may act for any client.
     pub fn node() -> Self {
-        Self { name: Self::NODE.to_owned(), may_command: true, may_query: true }
+        Self { name: Self::NODE.to_owned(), key: None, may_command: true, may_query: true }
     }
 
     /// Checks that the client may create or continue a session with these capabilities. Modules give work to

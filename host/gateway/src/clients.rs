@@ -10,6 +10,7 @@ use quorate_runtime::metrics::{Reason, RequestOutcome, Slug};
 
 use super::client_socket::{Caller, ConnectionId};
 use super::connections::{CommandId, Connections, SessionBinding};
+use super::revoked_keys::RevokedKeys;
 use super::topology::Topology;
 use super::wire::{self, Correlation};
 use super::{GatewayDeps, negotiation};
@@ -28,6 +29,8 @@ pub(super) struct Clients {
     pub(super) connections: Connections,
     /// The leader, as clients are told.
     pub(super) leadership: Leadership,
+    /// Current only while this node leads.
+    pub(super) revoked: RevokedKeys,
 }
 
 impl Clients {
@@ -35,13 +38,15 @@ impl Clients {
     pub(super) fn client_name(&self, id: ConnectionId) -> Option<String> {
         let connection = self.connections.get(id)?;
         match &connection.caller {
-            Some(caller) if caller.is_node() => connection.acts_for.clone(),
+            Some(caller) if caller.is_node() => {
+                Some(connection.acts_for.name.clone()).filter(|name| !name.is_empty())
+            }
             caller => caller.as_ref().map(|caller| caller.name.clone()),
         }
     }
 
     pub(super) fn has_right(&self, id: ConnectionId, right: fn(&Caller) -> bool) -> bool {
-        let connection = self.connections.get(id);
+        let connection = self.connections.get(id).filter(|it| !self.revoked.has_key_of(it));
         connection.is_some_and(|connection| connection.caller.as_ref().is_none_or(right))
     }
 

@@ -7,6 +7,7 @@ use quorate_protocol::v2::Revision;
 use quorate_protocol::{Generation, Nonce, RequestId, SessionId, Version, limits};
 use quorate_runtime::drive::Instant;
 
+use super::acting_for::ActingFor;
 use super::client_socket::{Caller, ConnectionId};
 
 /// A connection without a session is closed after this much silence.
@@ -145,7 +146,7 @@ pub(super) struct Connection {
     pub(super) remote: String,
     pub(super) caller: Option<Caller>,
     /// Client for which a node of the cluster uses this connection.
-    pub(super) acts_for: Option<String>,
+    pub(super) acts_for: ActingFor,
     /// Time of the last message, or of the connect.
     pub(super) heard_at: Instant,
     /// `None` until the first message arrives.
@@ -177,7 +178,7 @@ impl Connection {
         Self {
             remote,
             caller,
-            acts_for: None,
+            acts_for: ActingFor::default(),
             heard_at: now,
             version: None,
             revision: Revision::FIRST,

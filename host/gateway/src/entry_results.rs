@@ -71,6 +71,7 @@ impl Clients {
     fn operation_completed(&mut self, requester: Requester, index: u64, result: &OperationResult) {
         match requester {
             Requester::AdminProposal { reply } => {
+                self.follow_revocations();
                 send_reply(reply, Ok(Proposed { index, result: result.clone() }));
             }
             Requester::AdminClose { reply, .. } => send_reply(reply, close_result(result)),

@@ -28,6 +28,7 @@ use crate::function_metrics::FunctionMetrics;
 use crate::genesis::Genesis;
 use crate::module_queries::Queries;
 
+pub mod acting_for;
 mod admin_requests;
 mod batcher;
 pub mod channels;
@@ -53,6 +54,7 @@ mod proposals;
 mod query_scheduler;
 mod reads;
 mod replicated_clock;
+mod revoked_keys;
 mod role_changes;
 mod session_messages;
 mod session_opening;
@@ -76,6 +78,7 @@ use leader::Leader;
 use leader_state::LeaderState;
 use query_scheduler::QueryScheduler;
 use reads::Reads;
+use revoked_keys::RevokedKeys;
 pub use takeover::MemberLevels;
 use takeover::Takeover;
 use topology::Topology;
@@ -93,6 +96,8 @@ pub struct Options {
     pub accepts_version_1: bool,
     /// Take the messages for users from connections without a key too. The nodes of `quorate dev` have none.
     pub accepts_test_users: bool,
+    /// The setting `security.file-only`.
+    pub ignores_revocations: bool,
     /// The leader answers keep-alives only if a quorum acknowledged it within this time. Must not
     /// be longer than voters wait before they vote for another node.
     pub quorum_age_max: Duration,
@@ -105,6 +110,7 @@ impl Default for Options {
         Self {
             accepts_version_1: false,
             accepts_test_users: false,
+            ignores_revocations: false,
             quorum_age_max: Duration::from_secs(1),
             request_retry_interval: Duration::from_secs(10),
         }
@@ -188,6 +194,7 @@ impl Gateway {
                 deps: deps.clone(),
                 connections: Connections::new(now),
                 leadership: deps.consensus.leadership(),
+                revoked: RevokedKeys::default(),
             },
             batcher: Batcher::default(),
             entries: FuturesOrdered::new(),

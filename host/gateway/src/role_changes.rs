@@ -63,6 +63,7 @@ impl Gateway {
             sessions = leader.sessions.len(),
             "serves as the leader"
         );
+        self.clients.follow_revocations();
         self.role = Role::Leader(Box::new(leader));
         self.is_serving.send_replace(true);
     }

@@ -114,7 +114,21 @@ impl Leader<'_> {
         }
     }
 
+    /// Returns true if it has rejected the request of a revoked key.
+    fn rejects_revoked(&self, id: ConnectionId, nonce: Nonce) -> bool {
+        let connection = self.clients.connections.get(id);
+        let is_revoked = connection.is_some_and(|it| self.clients.revoked.has_key_of(it));
+        if is_revoked {
+            let message = "the key of the client is revoked".to_owned();
+            self.clients.reject(id, nonce, RejectReason::InvalidCapabilities, message);
+        }
+        is_revoked
+    }
+
     fn create_session(&mut self, id: ConnectionId, nonce: Nonce, creation: Creation) {
+        if self.rejects_revoked(id, nonce) {
+            return;
+        }
         let Creation { key, timeout_ms, capabilities: Capabilities(mut capabilities) } = creation;
         if self.deps.reserve.is_full() {
             let message = "the disk is full".to_owned();
@@ -158,6 +172,9 @@ impl Leader<'_> {
     }
 
     fn continue_session(&mut self, id: ConnectionId, nonce: Nonce, session: SessionId) {
+        if self.rejects_revoked(id, nonce) {
+            return;
+        }
         if let Some(caller) = self.clients.connections.get(id).and_then(|it| it.caller.as_ref()) {
             match caller.check_existing_session(&*self.deps.state.view(), session) {
                 Ok(Ok(())) => {}

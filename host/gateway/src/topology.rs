@@ -19,7 +19,9 @@ impl Topology {
             client: member.client,
             admin: member.admin,
         };
-        let members = consensus.members().into_iter().map(member).collect();
+        // The first node of a restored cluster adds its addresses only when it leads.
+        let members = consensus.members().into_iter().filter(|(_, it)| !it.client.is_empty());
+        let members = members.map(member).collect();
         Self { leader: leader.map(NodeId), members }
     }
 

@@ -106,7 +106,7 @@ pub async fn forward(
     caller_with: impl Fn(&PublicKey) -> Option<Caller> + Send,
 ) {
     // The key was removed a moment ago, so the listener closes the connection.
-    let unknown = || Caller { name: String::new(), may_command: false, may_query: false };
+    let unknown = Caller::default;
     let mut security = server.security();
     let mut callers = BTreeMap::<RoutingId, (PublicKey, Caller)>::new();
     let mut sockets = Demultiplexer::default();

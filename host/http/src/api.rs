@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use quorate_core::{levels, query};
+use quorate_gateway::acting_for::ActingFor;
 use quorate_gateway::client_socket::Caller;
 use quorate_raft::network::tls::Tls;
 use quorate_runtime::drive::Driver;
@@ -311,6 +312,11 @@ pub(crate) struct ApiClient {
 impl ApiClient {
     pub(crate) fn name(&self) -> Option<&str> {
         self.caller.as_ref().map(|caller| caller.name.as_str())
+    }
+
+    pub(crate) fn acting_for(&self) -> ActingFor {
+        let of = |caller: &Caller| ActingFor { name: caller.name.clone(), key: caller.key };
+        self.caller.as_ref().map(of).unwrap_or_default()
     }
 
     /// Fails if the client may not create a session with `capabilities`, or continue that of `claim`. The

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_core::module::ModuleHash;
 use quorate_engine::PayloadKind;
+use quorate_gateway::acting_for::ActingFor;
 use quorate_protocol::v2::Outcome;
 
 use crate::api::Api;
@@ -25,7 +26,7 @@ pub(crate) const BEHIND: &str = "this node is behind the leader";
 /// The attempts to send one request to the leader.
 pub(crate) struct Attempts<'a> {
     link: &'a LeaderLink,
-    client: Cow<'a, str>,
+    client: ActingFor,
     /// A leader may have executed an attempt whose outcome this node has not learned.
     pub(crate) is_one_lost: bool,
     /// The present attempt may have been executed.

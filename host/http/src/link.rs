@@ -13,9 +13,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_client::{CurveTransport, NodeConnection, PlainTransport, Transport, TransportError};
+use quorate_gateway::acting_for::ActingFor;
 use quorate_gateway::client_socket::Caller;
 use quorate_gateway::negotiation::offer_revision;
-use quorate_protocol::v2::ClientMessage;
 use quorate_raft::types::NodeId;
 use tokio::time::timeout;
 
@@ -35,8 +35,7 @@ type Connecting = BoxFuture<'static, Result<NodeConnection, TransportError>>;
 pub(crate) struct LeaderLink {
     pub(crate) cluster: Cluster,
     carriers: Arc<Carriers>,
-    /// By the name of the client, which is empty if it has none.
-    calls: Mutex<BTreeMap<String, Arc<CallConnection>>>,
+    calls: Mutex<BTreeMap<ActingFor, Arc<CallConnection>>>,
     /// Keeps the requests that wait for a new leader from opening a connection each.
     connecting: tokio::sync::Mutex<()>,
 }
@@ -56,12 +55,15 @@ impl LeaderLink {
     }
 
     /// Returns the transport for a session of `client`.
-    pub(crate) fn for_session(self: &Arc<Self>, client: &str) -> SessionTransport {
-        SessionTransport { link: Arc::clone(self), client: client.to_owned() }
+    pub(crate) fn for_session(self: &Arc<Self>, client: &ActingFor) -> SessionTransport {
+        SessionTransport { link: Arc::clone(self), client: client.clone() }
     }
 
     /// Returns the connection for the commands and queries of `client`, or the reason why there is none.
-    pub(crate) async fn for_calls(&self, client: &str) -> Result<Arc<CallConnection>, String> {
+    pub(crate) async fn for_calls(
+        &self,
+        client: &ActingFor,
+    ) -> Result<Arc<CallConnection>, String> {
         let leader = self.cluster.consensus.leadership().leader.ok_or(NO_LEADER)?;
         if let Some(connection) = self.find_for_calls(leader, client) {
             return Ok(connection);
@@ -70,14 +72,14 @@ impl LeaderLink {
         opening.await.map_err(|_| "cannot connect to the leader")?
     }
 
-    fn find_for_calls(&self, leader: NodeId, client: &str) -> Option<Arc<CallConnection>> {
+    fn find_for_calls(&self, leader: NodeId, client: &ActingFor) -> Option<Arc<CallConnection>> {
         self.calls.lock().get(client).filter(|connection| connection.reaches(leader)).cloned()
     }
 
     async fn open_for_calls(
         &self,
         leader: NodeId,
-        client: &str,
+        client: &ActingFor,
     ) -> Result<Arc<CallConnection>, String> {
         let _connecting = self.connecting.lock().await;
         if let Some(connection) = self.find_for_calls(leader, client) {
@@ -101,15 +103,16 @@ impl LeaderLink {
         let connection = CallConnection::start(leader, connection, &self.cluster.driver);
         let mut calls = self.calls.lock();
         calls.retain(|_, other| other.reaches(leader));
-        calls.insert(client.to_owned(), Arc::clone(&connection));
+        calls.insert(client.clone(), Arc::clone(&connection));
         Ok(connection)
     }
 
     /// Tells the leader for which client this node uses a connection. Without encryption, clients have no names.
-    async fn act_for(&self, client: &str, connection: &NodeConnection) {
-        if self.cluster.key.is_some()
-            && let Ok(frame) = (ClientMessage::ActFor { client: client.to_owned() }).encode()
-        {
+    async fn act_for(&self, client: &ActingFor, connection: &NodeConnection) {
+        if self.cluster.key.is_none() {
+            return;
+        }
+        for frame in client.messages().filter_map(|message| message.encode().ok()) {
             // If the connection has ended already, the next message fails.
             let _ = connection.outgoing.send(frame).await;
         }
@@ -129,7 +132,7 @@ fn open_socket(cluster: &Cluster, endpoint: String) -> Connecting {
 #[derive(Clone)]
 pub(crate) struct SessionTransport {
     link: Arc<LeaderLink>,
-    client: String,
+    client: ActingFor,
 }
 
 impl Transport for SessionTransport {

@@ -1,8 +1,8 @@
 //! The sender of a request: a client with a key of the cluster, a user with a token of the provider, or a visitor.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
+use quorate_gateway::acting_for::ActingFor;
 use quorate_gateway::client_socket::Caller;
 use quorate_gateway::module_queries::Asker;
 
@@ -57,7 +57,7 @@ impl Sender {
             Self::Client(client) => client.require(right),
             Self::User(_) => Ok(()),
             Self::Visitor(_) => {
-                let rights = Caller { name: String::new(), may_command: false, may_query: true };
+                let rights = Caller { may_query: true, ..Caller::default() };
                 if right(&rights) { Ok(()) } else { Err(visitors::closed()) }
             }
         }
@@ -71,14 +71,14 @@ impl Sender {
         }
     }
 
-    /// Returns the name of the sender's connection to the leader.
-    pub(crate) fn connection(&self) -> Cow<'_, str> {
+    /// Returns the owner of the sender's connection to the leader.
+    pub(crate) fn connection(&self) -> ActingFor {
         match self {
-            Self::Client(client) => client.name().unwrap_or_default().into(),
+            Self::Client(client) => client.acting_for(),
             Self::User(user) => {
                 let number = user.id.bytes().map(usize::from).sum::<usize>() % USER_CONNECTIONS;
                 // No client has a dot in its name.
-                format!("quorate.users-{number}").into()
+                ActingFor { name: format!("quorate.users-{number}"), key: None }
             }
             Self::Visitor(_) => unreachable!("nothing of a visitor goes to the leader"),
         }

@@ -82,7 +82,7 @@ fn prepare_session(
     claim: Option<SessionClaim>,
 ) -> ClientBuilder {
     let builder = Client::builder(link.cluster.endpoints())
-        .transport(link.for_session(client.name().unwrap_or_default()))
+        .transport(link.for_session(&client.acting_for()))
         .without_event_queue()
         // An attempt includes the wait for its turn.
         .attempt_timeout(OPEN_TIME_MAX)

@@ -116,9 +116,9 @@ impl CurveAccess {
     }
 
     fn client(&self, key: &PublicKey) -> Option<Caller> {
-        let ClientKey { name, rights, .. } = self.clients.get(key)?;
+        let ClientKey { name, key, rights, .. } = self.clients.get(key)?;
         let (may_command, may_query) = (rights.may_command(), rights.may_query());
-        Some(Caller { name: name.clone(), may_command, may_query })
+        Some(Caller { name: name.clone(), key: Some(*key), may_command, may_query })
     }
 
     /// Returns the client with a secret key. Clients of the HTTP API send theirs as a token, in Z85 or as

@@ -101,6 +101,7 @@ impl Settings {
             gateway: quorate_gateway::Options {
                 accepts_version_1: config.gateway.accept_version_1,
                 accepts_test_users: config.users.accepts_test_users,
+                ignores_revocations: config.security.file_only,
                 quorum_age_max: timing.lease(),
                 ..quorate_gateway::Options::default()
             },

@@ -8,7 +8,7 @@ use quorate_core::access::{AccessChange, AccessList, ClientKey, RevokedKey, Righ
 use quorate_core::entry::Operation;
 use quorate_core::query;
 use quorate_core::result::OperationResult;
-use quorate_raft::ProposeError;
+use quorate_gateway::{ProposalRefused, Proposed};
 use quorate_zmtp::curve::PublicKey;
 
 use super::access::Operator;
@@ -65,16 +65,22 @@ impl RaftGroup {
     pub async fn change_access(&self, change: AccessChange) -> Result<u64, HttpError> {
         let added: Vec<_> = change.add.iter().map(|it| it.name.clone()).collect();
         let revoked: Vec<_> = change.revoke.iter().map(|it| it.name.clone()).collect();
-        match self.consensus().propose_operation(Operation::ChangeAccess(change)).await {
-            Ok(applied) if applied.results.first() == Some(&OperationResult::Done) => {
-                let index = applied.index;
+        let operation = Operation::ChangeAccess(change);
+        if query::levels(&*self.state().view())?.core < operation.level() {
+            return Err(self.level_missing(operation.level()).await);
+        }
+        // The gateway gives the entry its time, by which a restore finds it, and must know of revocations.
+        match self.gateway().propose(operation).await {
+            Ok(Proposed { index, result: OperationResult::Done }) => {
                 tracing::info!(index, ?added, ?revoked, "the list of clients has changed");
                 Ok(index)
             }
             Ok(_) => Err(superseded()),
-            Err(ProposeError::NotLeader) => Err(self.consensus().not_leader().into()),
-            Err(ProposeError::Level { needed, .. }) => Err(self.level_missing(needed).await),
-            Err(ProposeError::Discarded | ProposeError::Stopped(_)) => {
+            Err(ProposalRefused::NotLeader) => Err(self.consensus().not_leader().into()),
+            Err(busy @ ProposalRefused::Busy) => {
+                Err(HttpError::unavailable(ErrorCode::Busy, busy.to_string()).hint("try again"))
+            }
+            Err(ProposalRefused::Unknown) => {
                 let message = "the leader changed, so the list may or may not have changed";
                 Err(HttpError::unavailable(ErrorCode::OutcomeUnknown, message))
             }

@@ -111,8 +111,9 @@ async fn changed_files_are_used_without_a_restart() {
     let mut identity = start(folder.path()).await.unwrap().with_file_only();
     identity.curve.changed().await.unwrap();
     let mut security = identity.client_security(false, &Driver::node().unwrap());
-    let billing = Caller { name: "billing".to_owned(), may_command: false, may_query: true };
-    let key = BILLING.parse().unwrap();
+    let key: PublicKey = BILLING.parse().unwrap();
+    let (name, own) = ("billing".to_owned(), Some(*key.as_bytes()));
+    let billing = Caller { name, key: own, may_command: false, may_query: true };
     assert_eq!(identity.curve.borrow().caller(&key), Some(billing));
     // Nodes connect as well, with the key of the cluster.
     let cluster = CURVE_KEY.parse::<SecretKey>().unwrap().public_key();
