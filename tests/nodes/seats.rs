@@ -151,6 +151,36 @@ async fn successor_that_loses_its_disk_too_passes_its_task_on() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn successor_is_removed_if_the_former_self_returns_in_its_place() {
+    let mut cluster = start().await;
+    let former = cluster.kill_node(2).await;
+    cluster.start_node(2, MemoryDisk::new()).await;
+    admission(&mut cluster, 2).await;
+    cluster.start_node(2, former).await;
+    sleep(LONG).await;
+    cluster.wait_for_members(&[1, 2, 3]).await;
+    assert_eq!(cluster.hosts[&1].group.consensus().members().len(), 3);
+    assert_has_data(&cluster, 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn founder_that_is_lost_before_it_tells_its_levels_is_replaced() {
+    let mut cluster = Cluster::new(|node, setup| {
+        setup.settings.seat = Some(seat_of(node));
+        setup.settings.member = settings(seat_of(node), NODES).member;
+    });
+    cluster.network.lose_calls(Some(Kind::Levels));
+    for seat in 1..=NODES {
+        cluster.start_node(seat, MemoryDisk::new()).await;
+    }
+    sleep(LONG).await;
+    wipe(&mut cluster, 2).await;
+    cluster.network.lose_calls(None);
+    assert_eq!(take_seat(&mut cluster, 2).await, 1002);
+    cluster.wait_for_members(&[1, 3, 1002]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn removed_node_stays_out_until_its_seat_is_opened() {
     let mut cluster = start().await;
     cluster.remove(3).await.unwrap();

@@ -33,13 +33,14 @@ impl LevelUpgrader {
     pub(crate) async fn run(self) {
         loop {
             self.node.driver.sleep(PAUSE).await;
-            if let Err(fault) = self.raise_levels().await {
+            if let Err(fault) = self.raise_levels(|_| false).await {
                 return self.node.failure.set(fault);
             }
         }
     }
 
-    async fn raise_levels(&self) -> Result<(), Fault> {
+    /// Members that are lost for good are not asked.
+    pub(crate) async fn raise_levels(&self, is_lost: impl Fn(NodeId) -> bool) -> Result<(), Fault> {
         // If nodes differ, the new release may be the cause. Operators must be able to go back.
         if !self.node.consensus.leadership().is_leader
             || self.node.apply_status.consistency_checks().forbids_serving()
@@ -54,7 +55,9 @@ impl LevelUpgrader {
             return Ok(());
         }
         let members = self.node.consensus.members();
-        let supported = match ask(&self.node, &self.announced, &members).await {
+        let mut asked = members.clone();
+        asked.retain(|node, _| !is_lost(*node));
+        let supported = match ask(&self.node, &self.announced, &asked).await {
             Ok(supported) => supported,
             Err(reason) => {
                 tracing::debug!(reason, "levels are not raised: a node does not answer");

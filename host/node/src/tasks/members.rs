@@ -161,6 +161,7 @@ impl Members {
             voters: &membership.voters,
             members: &membership.members,
             answering: status.answering.iter().copied().chain([own]).collect(),
+            silent: self.watched.silent(&self.node),
             behind: behind.collect(),
             now_us: self.passed_us(),
         }

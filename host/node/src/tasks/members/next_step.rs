@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use quorate_core::records::MembershipPlan;
+use quorate_core::records::{MembershipPlan, PlannedMember};
 use quorate_raft::membership::{MembershipChange, Voters};
 use quorate_raft::types::{Member, NodeId};
+
+use super::seats::SEAT_KEY;
 
 /// A voter that lacks more entries than this is far behind.
 pub const LAG_MAX: u64 = 1024;
@@ -20,6 +22,8 @@ pub(crate) struct Seen<'a> {
     pub(crate) members: &'a BTreeMap<NodeId, Member>,
     /// Members that answered in the last second, and the leader.
     pub(crate) answering: BTreeSet<NodeId>,
+    /// Members that have not answered for so long that they can lose their seat.
+    pub(crate) silent: BTreeSet<NodeId>,
     /// Members that have all entries that were committed half a second ago. A number of entries would
     /// say nothing about their size.
     pub(crate) caught_up: BTreeSet<NodeId>,
@@ -95,6 +99,14 @@ impl Seen<'_> {
         !self.plan.members.contains_key(&node) || self.successor(node).is_some()
     }
 
+    /// Returns true for a silent learner whose former self has returned to their seat. No process will ask for its id.
+    fn is_abandoned(&self, node: NodeId, planned: &PlannedMember) -> bool {
+        planned.join_key == SEAT_KEY
+            && self.silent.contains(&node)
+            && !self.voters.contains(node)
+            && self.answering.contains(&planned.replaces)
+    }
+
     /// Returns the voters that the cluster should have now.
     fn wanted_voters(&self) -> BTreeSet<NodeId> {
         let current = self.voters.newest();
@@ -152,13 +164,13 @@ pub(super) fn next_step(seen: &Seen<'_>) -> Option<Step> {
         .then_some(Step::ChangeMembership(remove))
 }
 
-/// Returns the plan without finished replacements and expired invitations, or `None` if it has none.
+/// Returns the plan without finished or abandoned replacements and expired invitations, or `None` if it has none.
 fn without_finished(seen: &Seen<'_>) -> Option<MembershipPlan> {
     let mut next = seen.plan.clone();
     next.members.retain(|node, planned| {
         let has_left = !seen.voters.contains(*node) && seen.must_leave(*node);
         let is_expired = planned.join_until_us < seen.now_us && !seen.members.contains_key(node);
-        !has_left && !is_expired
+        !has_left && !is_expired && !seen.is_abandoned(*node, planned)
     });
     let left: BTreeSet<NodeId> = next.members.keys().copied().collect();
     for planned in next.members.values_mut() {

@@ -3,7 +3,7 @@
 //! The leader first reserves the id in the plan, and then adds the data directory to the membership. If it fails
 //! between the two steps, the next leader finds the reservation. The vote moves as in any other replacement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -20,6 +20,7 @@ use quorate_runtime::drive::Instant;
 use super::{INVITATION_TIME, Members};
 use crate::context::NodeContext;
 use crate::health::{self, NO_MAJORITY};
+use crate::tasks::level_upgrade::LevelUpgrader;
 
 /// The key of a planned member that needs no token. Its certificate proves the seat.
 pub(super) const SEAT_KEY: [u8; 32] = [0xff; 32];
@@ -40,13 +41,16 @@ impl Watched {
         *since = keys.map(|key| (key, since.get(&key).copied().unwrap_or(now))).collect();
     }
 
-    /// Returns true if a member has not answered this leader for so long that it can lose its seat.
-    fn is_silent(&self, node: &NodeContext, member: NodeId) -> bool {
-        let silence = node.settings.tuning.seat_silence;
-        let since = self.0.lock().get(&(node.consensus.leadership().term, member)).copied();
-        member != node.id()
-            && since.is_some_and(|at| node.driver.now().saturating_duration_since(at) >= silence)
-            && !node.consensus.answering(silence).contains(&member)
+    /// Returns the members that have not answered this leader for so long that they can lose their seat.
+    pub(super) fn silent(&self, node: &NodeContext) -> BTreeSet<NodeId> {
+        let (silence, now) = (node.settings.tuning.seat_silence, node.driver.now());
+        let (term, answering) =
+            (node.consensus.leadership().term, node.consensus.answering(silence));
+        let since = self.0.lock();
+        let watched_long = since.iter().filter_map(|((in_term, member), at)| {
+            (*in_term == term && now.saturating_duration_since(*at) >= silence).then_some(*member)
+        });
+        watched_long.filter(|member| *member != node.id() && !answering.contains(member)).collect()
     }
 }
 
@@ -85,7 +89,15 @@ impl Members {
             return Err(format!("cluster.name is {:?} on the leader", settings.cluster_name));
         }
         consensus.read_index().await.map_err(|error| error.to_string())?;
-        self.check_seat_level()?;
+        let silent = self.watched.silent(&self.node);
+        if self.check_seat_level().is_err() {
+            // A founder that was lost at once has never told its levels. Its successor supports seats.
+            let upgrader =
+                LevelUpgrader { node: self.node.clone(), announced: self.announced.clone() };
+            let is_lost = |node| seat_of(node) == seat && silent.contains(&node);
+            upgrader.raise_levels(is_lost).await.map_err(|fault| fault.to_string())?;
+            self.check_seat_level()?;
+        }
         let plan = query::membership_plan(&*state.view()).map_err(|fault| fault.to_string())?;
         let plan = plan.filter(|plan| plan.cluster == local_node.cluster()).ok_or(CHANGING)?;
         let membership = consensus.membership();
@@ -98,7 +110,7 @@ impl Members {
         if let Some(node) = occupants.last().filter(same) {
             return Ok(*node);
         }
-        if let Some(node) = occupants.iter().find(|it| !self.watched.is_silent(&self.node, **it)) {
+        if let Some(node) = occupants.iter().find(|it| !silent.contains(it)) {
             let seconds = settings.tuning.seat_silence.as_secs();
             return Err(format!("node {node} is replaced when it has been silent for {seconds} s"));
         }

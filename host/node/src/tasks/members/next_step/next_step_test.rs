@@ -1,5 +1,4 @@
 use proptest::prelude::*;
-use quorate_core::records::PlannedMember;
 
 use super::*;
 
@@ -54,6 +53,7 @@ impl Model {
             voters: &voters,
             members: &self.members,
             answering: self.members.keys().copied().filter(is_answering).collect(),
+            silent: self.silent.clone(),
             caught_up: self
                 .members
                 .keys()
