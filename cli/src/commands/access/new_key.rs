@@ -125,10 +125,13 @@ pub(super) async fn add(args: &AddArgs, options: &GlobalArgs) -> Result {
 pub(super) async fn rotate(args: &RotateArgs, options: &GlobalArgs) -> Result {
     let name = args.name.as_str();
     let folder = ClientFolder::new(&args.out, name, args.ca.as_deref())?;
-    let mut rights = Rights::Client;
+    let (mut rights, mut is_role_unknown) = (Rights::Client, false);
     let plan = async |list: &AccessInfo| {
         let keys = keys_of(list, name);
-        rights = rotated(keys.last().ok_or_else(|| unknown_name(name))?, args)?;
+        let old = keys.last().ok_or_else(|| unknown_name(name))?;
+        rights = rotated(old, args)?;
+        let of_file = Rights::from_name(&old.rights);
+        is_role_unknown |= matches!(of_file, Some(Rights::FileCommandQuery | Rights::FileQuery));
         let own = folder.existing_key(rights)?;
         match &keys[..] {
             [_, newer] if is_among(own.as_ref(), &[*newer]) => return Ok(AccessRequest::default()),
@@ -152,7 +155,14 @@ pub(super) async fn rotate(args: &RotateArgs, options: &GlobalArgs) -> Result {
         Ok(AccessRequest { add, ..AccessRequest::default() })
     };
     let confirmed = change(&done(name, &args.out), options, plan).await?;
-    let next = format!("\nwhen nobody uses the old key: quorate access revoke {name} --old-key");
+    let mut next =
+        format!("\nwhen nobody uses the old key: quorate access revoke {name} --old-key");
+    if is_role_unknown && args.ca.is_none() {
+        next += &format!(
+            "\nThe new identity is that of a client. If {name} is an operator, revoke the name instead, and \
+             add it again with --ca and --reuse-name."
+        );
+    }
     print_identity(new_key(&folder, name, rights)?, &args.out, confirmed, &next, options)
 }
 

@@ -112,7 +112,15 @@ impl HashComparison {
             .iter()
             .map(async |member| AdminClient::new(&member.admin, deadline).status().await);
         for (node, status) in self.nodes.iter_mut().zip(join_all(statuses).await) {
-            let check = status.ok().and_then(|status| status.consistency_check);
+            let status = status.ok();
+            // The nodes of a seat share their address.
+            if let Some(other) = status.as_ref().filter(|it| it.node_id.to_string() != node.node_id)
+            {
+                node.error = Some(format!("node {} answers at its address", other.node_id));
+                (node.hash, self.equal) = (None, false);
+                continue;
+            }
+            let check = status.and_then(|status| status.consistency_check);
             node.consistency_check =
                 check.filter(|check| check.outcome != ConsistencyOutcome::Agrees);
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_admin_api::{ConsistencyOutcome, Health, MemberInfo, MemberStatus, Role, Status};
 use quorate_node::admin::LAG_MAX;
 use quorate_protocol::v2::Member;
+use quorate_raft::seat::seat_of;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -145,6 +146,8 @@ impl ClusterReport {
         let nodes: Vec<_> =
             survey.nodes.into_iter().map(|node| NodeReport::new(node, &members)).collect();
         problems.extend(nodes.iter().flat_map(|node| node.problems.clone()));
+        let unsurveyed = members.iter().filter(|it| nodes.iter().all(|n| n.member.node.0 != it.id));
+        problems.extend(unsurveyed.filter_map(|member| missing_member(member, &members)));
         Self { healthy: problems.is_empty(), leader, problems, notes, nodes, members, backup }
     }
 
@@ -296,6 +299,15 @@ fn member_note(member: &MemberStatus) -> Option<String> {
     } else {
         format!("node {}: {note}", member.id)
     })
+}
+
+/// Returns the problem of a planned member at whose address no node of its own is expected. A token may stay unused.
+fn missing_member(member: &MemberStatus, members: &[MemberStatus]) -> Option<String> {
+    if member.behind.is_some() {
+        return member_problem(member.id, members);
+    }
+    let is_seat = member.note.as_ref().is_some_and(|note| note.starts_with("seat "));
+    is_seat.then(|| format!("seat {} is open, and has no node yet", seat_of(member.id)))
 }
 
 /// Returns why a member does not help the cluster, as the leader sees it.

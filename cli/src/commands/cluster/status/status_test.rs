@@ -148,6 +148,18 @@ fn leader_tells_which_members_do_not_help() {
     assert_eq!(with(3, false, true, 0, "spare"), "");
 }
 
+#[test]
+fn open_seat_and_member_without_its_own_address_are_problems() {
+    let problems = |id, behind, note: &str| {
+        let member =
+            MemberStatus { id, voter: false, answers: false, behind, note: Some(note.into()) };
+        report([1, 2, 3].map(status), &[], Ok(vec![member])).problems
+    };
+    assert_eq!(problems(1002, Some(9), "seat 2: ..."), ["node 1002 does not answer the leader"]);
+    assert_eq!(problems(1004, None, "seat 4: ..."), ["seat 4 is open, and has no node yet"]);
+    assert_eq!(problems(4, None, "invited"), NONE);
+}
+
 /// Returns the JSON of the backup's verdict, if each node has these reports: `kind`, age, and changed fields.
 fn backup(nodes: &[&[(&str, u64, serde_json::Value)]]) -> serde_json::Value {
     let received = |(kind, age, changes): &(&str, u64, serde_json::Value)| {
