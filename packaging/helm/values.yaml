@@ -2,7 +2,7 @@
 
 image:
   repository: localhost/quorate
-  # Default: the release of this chart.
+  # Default: the release of this chart. TAG@sha256:DIGEST pins an image.
   tag: ""
   # Names of Secrets for the registry.
   pullSecrets: []

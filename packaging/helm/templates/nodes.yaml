@@ -76,7 +76,8 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            # Disks fill together. The service must keep its pods then, so that clients can read, and delete data.
+            httpGet: {path: "/readyz?exclude=disk_space", port: metrics}
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 3

@@ -33,6 +33,8 @@ pub(super) async fn status(admin: Admin) -> Json<Status> {
 #[derive(Deserialize)]
 pub(super) struct ReadyParams {
     verbose: Option<String>,
+    /// Name of a check that does not count.
+    exclude: Option<String>,
 }
 
 pub(super) async fn readyz(
@@ -40,7 +42,10 @@ pub(super) async fn readyz(
     Params(params): Params<ReadyParams>,
 ) -> (StatusCode, String) {
     let is_verbose = params.verbose.is_some();
-    let (status, text) = readiness(&admin.checks().await, is_verbose);
+    let mut checks = admin.checks().await;
+    // The only check of a starting node is `leader`.
+    checks.retain(|check| check.name == "leader" || params.exclude.as_deref() != Some(check.name));
+    let (status, text) = readiness(&checks, is_verbose);
     if !is_verbose {
         return (status, text);
     }
