@@ -4,7 +4,7 @@ import { type ReadContext, synchronous } from "./context.ts";
 import { malformedPayload, Refusal } from "./errors.ts";
 import { isOpenToUsers, type ModuleFunction } from "./functions.ts";
 import { inputJson } from "./payloads.ts";
-import { checkOwned, relyOnPlace, storedPlace } from "./place.ts";
+import { checkOwned, partitioning, relyOnPlace, storedPlace } from "./place.ts";
 import { type Bytes, host, isInModule } from "./runtime.ts";
 import { BAD, inside, reason, wrongType } from "./types/mismatch.ts";
 import { isObject, kebabCase } from "./types/object.ts";
@@ -131,7 +131,10 @@ export class Calls {
     const call = this.read(offset);
     const callee = call[0];
     const args = call[1];
-    if (callee.key) checkOwned(this.kind === "command" ? relyOnPlace() : storedPlace(), callee.key.of(args));
+    // A command without a key may write what belongs to any key.
+    const writes = partitioning.isUsed && this.kind === "command" && !callee.name.startsWith("quorate.");
+    const place = writes ? relyOnPlace() : callee.key && storedPlace();
+    if (callee.key) checkOwned(place, callee.key.of(args));
     checkSender(callee, args, cx);
     const result = callee.handler(cx, args);
     return (

@@ -46,10 +46,13 @@ export function keyField(type: AnyType, field: string | undefined): KeyField | u
   return { path, of: (args) => `${leaf.write(path.reduce(step, args))}` };
 }
 
-/** FNV-1a, and then the finalizer of MurmurHash3. This never changes. */
+/** FNV-1a with `A` to `Z` in lower case, and then the finalizer of MurmurHash3. This never changes. */
 export function hashOf(key: Bytes): number {
   let hash = 0x811c9dc5;
-  for (let at = 0; at < key.length; at++) hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193);
+  for (let at = 0; at < key.length; at++) {
+    const byte = key.charCodeAt(at);
+    hash = Math.imul(hash ^ (byte >= 65 && byte <= 90 ? byte + 32 : byte), 0x01000193);
+  }
   hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
   return (hash ^ (hash >>> 16)) >>> 0;

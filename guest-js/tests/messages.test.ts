@@ -73,6 +73,47 @@ test("a trap stops the pair after the messages before it, and a full outbox refu
   assert.equal(await services.waiting(), 2);
 });
 
+test("a refusal is sent again while the outbox is full", async () => {
+  const { services, shop } = await start();
+  for (const cents of [10_000, 1, 1]) await shop.call.buy({ order: 7n, cents });
+  await services.deliver();
+  assert.equal(await services.waiting(), 0);
+});
+
+test("a field that the handler does not know stops the pair, unless it is null", async () => {
+  const sim = await simulate(orders, { module: "orders" });
+  const deliver = async (note: unknown) => {
+    const delivery = {
+      from: { service: "orders", partition: 1 },
+      to: { service: "billing", partition: 1, count: 1 },
+      after: { number: 0, mark: "", refused: 0 },
+      skip: 0,
+      return: 0,
+      messages: [{ name: "charge", mark: "a", time: 1, body: { order: 7, cents: 1, note } }],
+    };
+    return JSON.parse(await sim.send("call", JSON.stringify({ "quorate.deliver": delivery }))).stopped;
+  };
+  assert.match(await deliver("urgent"), /does not know the field `note`/);
+  assert.equal(await deliver(null), null);
+});
+
+test("messages for the former partitions of a receiver are returned without it", async () => {
+  const sim = await simulate(orders, { module: "orders" });
+  const send = async (name: string, args: object) =>
+    JSON.parse(
+      await sim.send("call", JSON.stringify({ [`quorate.${name}`]: { service: "billing", ...args } })),
+    );
+  await sim.call.buy({ order: 7n, cents: 1 });
+  await send("route", { count: 1, limit: 1 });
+  assert.match((await send("route", { count: 2, limit: 1 })).stopped, /now has 2 partitions/);
+  const after = { number: 0, mark: "", refused: 0 };
+  await send("acknowledge", { partition: 1, after, limit: 1, receipt: null, stopped: "gone" });
+  await send("return", { partition: 1, "up-to": 1, "without-receiver": true });
+  assert.match(`${await sim.query.state(7n)}`, /an operator has returned/);
+  const { count, stopped } = await send("route", { count: 2, limit: 1 });
+  assert.deepEqual([count, stopped], [2, null]);
+});
+
 test("a sender that the handler does not name stops the pair", async () => {
   const { services, shop } = await start("stranger");
   await shop.call.buy({ order: 7n, cents: 1 });

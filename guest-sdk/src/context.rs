@@ -139,6 +139,8 @@ pub struct Context<'a, M> {
     pub(crate) conversions: Option<Conversions>,
     /// Set by every use of [`Context::store_mut`].
     pub(crate) has_written: bool,
+    /// Set while the function for a refused message runs.
+    pub(crate) is_handling_refusal: bool,
     module: PhantomData<fn() -> M>,
 }
 
@@ -146,7 +148,14 @@ impl<'a, M: Module> Context<'a, M> {
     pub(crate) fn new(host: &'a dyn Host, header: Header) -> Self {
         let random = Random::new(header.seed);
         let read = ReadContext::new(host, header);
-        Self { read, random, conversions: None, has_written: false, module: PhantomData }
+        Self {
+            read,
+            random,
+            conversions: None,
+            has_written: false,
+            is_handling_refusal: false,
+            module: PhantomData,
+        }
     }
 
     pub(crate) fn host(&self) -> &'a dyn Host {

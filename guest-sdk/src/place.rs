@@ -70,7 +70,8 @@ pub fn partition_of(key: &str, count: u32) -> u32 {
 /// FNV-1a, and then the finalizer of MurmurHash3, without which the low bits would be weak.
 pub(crate) fn hash(key: &str) -> u32 {
     let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    let hash = key.bytes().fold(0x811c_9dc5, step);
+    // Clients may write a UUID in upper case, which the module reads as the same one.
+    let hash = key.bytes().map(|byte| byte.to_ascii_lowercase()).fold(0x811c_9dc5, step);
     let hash = (hash ^ (hash >> 16)).wrapping_mul(0x85eb_ca6b);
     let hash = (hash ^ (hash >> 13)).wrapping_mul(0xc2b2_ae35);
     hash ^ (hash >> 16)

@@ -302,7 +302,12 @@ impl Services {
 }
 
 fn first_of(pair: &StoppedPair) -> GiveUp {
-    GiveUp { service: pair.to.service.clone(), partition: pair.to.partition, up_to: pair.next }
+    GiveUp {
+        service: pair.to.service.clone(),
+        partition: pair.to.partition,
+        up_to: pair.next,
+        without_receiver: false,
+    }
 }
 
 impl<'a, M: Module> ServiceCaller<'a, M> {

@@ -22,6 +22,7 @@ import { BAD, reason } from "../types/mismatch.ts";
 import { kebabCase, object } from "../types/object.ts";
 import { t } from "../types/t.ts";
 import { type AnyType, type Infer, Type } from "../types/type.ts";
+import { droppedField } from "./dropped-fields.ts";
 import {
   advanced,
   allRecords,
@@ -41,6 +42,8 @@ import {
 const INBOX = "quorate.inbox";
 /** With so many refusals, a receipt still fits into a value and into a command. */
 const REFUSALS_MAX = 100;
+/** A named error that is too long keeps its name, and so much of its message. */
+const NAMED_MESSAGE_CHARS_MAX = 128;
 const receipts = valuesOf("quorate", Receipt);
 
 export interface MessageDefinition<A extends Args> {
@@ -155,12 +158,16 @@ function admit(
     return `its handler does not accept the sender ${from.service}`;
   const value = type.read(body);
   if (value === BAD) return `it is unreadable: ${reason()}`;
+  const dropped = droppedField(type, body, value);
+  if (dropped !== undefined) return `its handler does not know the field \`${dropped}\``;
   const misplaced = key && refusalOf(() => checkOwned(place, key.of(value)));
   return misplaced ? misplaced.message : () => synchronous(definition.handler(cx, value as never, from));
 }
 
 function errorText(refusal: Refusal): string {
-  const json: Bytes | undefined =
-    refusal instanceof NamedRefusal ? host.toJson(refusal.payload()) : undefined;
-  return json && json.length <= TEXT_BYTES_MAX ? host.fromUtf8(json) : shortened(refusal.message);
+  if (!(refusal instanceof NamedRefusal)) return shortened(refusal.message);
+  const json: Bytes = host.toJson(refusal.payload());
+  if (json.length <= TEXT_BYTES_MAX) return host.fromUtf8(json);
+  const message = [...refusal.message.toWellFormed()].slice(0, NAMED_MESSAGE_CHARS_MAX).join("");
+  return host.fromUtf8(host.toJson({ error: refusal.name, message, fields: null }));
 }

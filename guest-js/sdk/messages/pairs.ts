@@ -10,7 +10,7 @@ import { type Bytes, host } from "../runtime.ts";
 import { valuesOf } from "../store/collection.ts";
 import { atomically, put, remove } from "../store/store.ts";
 import { BAD } from "../types/mismatch.ts";
-import { isObject } from "../types/object.ts";
+import { isObject, kebabCase, object } from "../types/object.ts";
 import { t } from "../types/t.ts";
 import type { Infer } from "../types/type.ts";
 import {
@@ -42,6 +42,7 @@ const Queued = t.object({ name: t.string(), mark: t.string(), time: t.uint(), ha
 type Queued = Infer<typeof Queued>;
 const pairs = valuesOf("quorate", Pair);
 const queue = valuesOf("quorate", Queued);
+let isHandlingRefusal = false;
 
 export const Acknowledgement = t.object({
   ...peer,
@@ -50,6 +51,11 @@ export const Acknowledgement = t.object({
   receipt: Receipt.nullable(),
   stopped: t.string().nullable(),
 });
+
+export const GiveUp = object(
+  { ...peer, upTo: t.uint(), withoutReceiver: t.boolean().default(false) },
+  kebabCase,
+);
 
 function load({ service, partition }: Peer): Pair {
   const to = { service, partition };
@@ -127,7 +133,12 @@ function handBack(cx: Context, pair: Pair, name: string, refusal: Refusal): stri
   if (!outbox) return `the module has no outbox ${pair.service}/${name}`;
   const body = host.get(bodyKey(pair, name, 0));
   if (body === undefined) return "it is no longer stored";
-  return refusalOf(() => atomically(() => outbox.takeBack(cx, body, refusal)))?.message;
+  isHandlingRefusal = true;
+  try {
+    return refusalOf(() => atomically(() => outbox.takeBack(cx, body, refusal)))?.message;
+  } finally {
+    isHandlingRefusal = false;
+  }
 }
 
 /** Reads the error of a receiver. It has the class of `defineError` if this module declares the same error. */
@@ -165,7 +176,8 @@ export function enqueue(service: string, name: string, hash: number, body: Bytes
   let pair = load({ service, partition: UNROUTED });
   // A message must not overtake those that are not routed yet.
   if (pair.count > 0 && pair.waiting === 0) pair = load({ service, partition: (hash % pair.count) + 1 });
-  if (pair.waiting >= capacity) {
+  // A full outbox could never drain if its refusals had to wait for room.
+  if (pair.waiting >= capacity && !isHandlingRefusal) {
     throw new Refusal(
       Refusal.OUTBOX_FULL,
       `the outbox is full: ${pair.waiting} messages wait for ${service}`,
@@ -204,10 +216,13 @@ export function route(service: string, count: number, limit: number): Pair {
     throw wrongState(`a service has 1 to ${PARTITIONS_MAX} partitions`);
   const waits = (it: Pair) => it.service === service && it.partition !== UNROUTED && it.waiting > 0;
   if (unrouted.count !== count && allPairs().some(waits)) {
-    throw wrongState(`messages still wait for ${unrouted.count} partitions of ${service}`);
+    // New messages wait here from now on, so that the other pairs can become empty.
+    const stopped = `${service} now has ${count} partitions, but messages still wait for its former ones`;
+    return finish({ ...unrouted, count: 0, stopped });
   }
   relyOnPlace();
   unrouted.count = count;
+  unrouted.stopped = null;
   const length = Math.min(unrouted.waiting, limit, BATCH_MESSAGES_MAX);
   for (let moved = 0, bytes = 0; moved < length && bytes < BATCH_BYTES; moved++) {
     const message = queued(unrouted, 0);
@@ -243,14 +258,17 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
   return finish(pair);
 }
 
-export function giveUp(cx: Context, to: Peer, upTo: number, verdict: "skip" | "return"): Pair {
-  const pair = load(to);
+export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip" | "return"): Pair {
+  const { upTo, withoutReceiver } = order;
+  const pair = load(order);
   const count = upTo - pair.done.number;
   if (count <= 0) return pair;
   if (count > pair.waiting) throw wrongState(`this pair has no message ${upTo}`);
   if (pair.stopped === null) throw wrongState("this pair is not stopped");
   // A late batch may still arrive, so only the receiver can decide that a message has no effect.
-  if (pair.partition !== UNROUTED) return finish({ ...pair, [verdict]: Math.max(pair[verdict], count) });
+  if (pair.partition !== UNROUTED && !withoutReceiver) {
+    return finish({ ...pair, [verdict]: Math.max(pair[verdict], count) });
+  }
   for (let left = Math.min(count, BATCH_MESSAGES_MAX); left > 0; left--) {
     if (!settle(cx, pair, verdict === "return" ? returned() : undefined)) break;
   }

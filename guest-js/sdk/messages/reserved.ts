@@ -8,11 +8,10 @@ import { placeType, setPlace, storedPlace } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import type { Definitions, JsonSchema } from "../types/definitions.ts";
-import { kebabCase, object } from "../types/object.ts";
 import { t } from "../types/t.ts";
 import type { AnyType } from "../types/type.ts";
 import { allReceipts, Delivery, deliver, type Handlers } from "./inbox.ts";
-import { Acknowledgement, acknowledge, allPairs, batch, giveUp, resume, route } from "./pairs.ts";
+import { Acknowledgement, acknowledge, allPairs, batch, GiveUp, giveUp, resume, route } from "./pairs.ts";
 import { peer } from "./records.ts";
 
 /** `relay` is the only authenticated client that may carry messages. */
@@ -42,12 +41,11 @@ export function reserveCalls(commands: Calls, queries: Calls, handlers: Handlers
     return batch(to, to.limit);
   });
   const Route = t.object({ service: t.string(), count: t.u32(), limit: t.u32() });
-  const GiveUp = object({ ...peer, upTo: t.uint() }, kebabCase);
   ofRelay("route", Route, (_, { service, count, limit }) => route(service, count, limit));
   ofRelay("deliver", Delivery, (cx, delivery) => deliver(cx, handlers, delivery));
   ofRelay("acknowledge", Acknowledgement, acknowledge);
-  ofRelay("skip", GiveUp, (cx, to) => giveUp(cx, to, to.upTo, "skip"));
-  ofRelay("return", GiveUp, (cx, to) => giveUp(cx, to, to.upTo, "return"));
+  ofRelay("skip", GiveUp, (cx, to) => giveUp(cx, to, "skip"));
+  ofRelay("return", GiveUp, (cx, to) => giveUp(cx, to, "return"));
   ofRelay("resume", t.object(peer), (_, to) => resume(to));
 }
 

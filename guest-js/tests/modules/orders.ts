@@ -2,13 +2,17 @@
 
 import { command, defineModule, map, message, outbox, query, Refusal, sequence, t } from "quorate";
 
+const RETRIED = 10_000;
 const Charge = t.object({ order: t.u64(), cents: t.uint() });
 const states = map("states", t.u64(), t.string());
 const ids = sequence("ids");
 const charges = outbox("billing/charge", Charge, {
   key: "order",
   capacity: 3,
-  onRefused: (cx, { order }, refusal) => states.set(cx, order, `${refusal.code}: ${refusal.message}`),
+  onRefused(cx, { order, cents }, refusal): void {
+    states.set(cx, order, `${refusal.code}: ${refusal.message}`);
+    if (cents === RETRIED) charges.send(cx, { order, cents: 1 });
+  },
 });
 
 export default defineModule({

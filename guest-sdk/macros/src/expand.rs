@@ -186,8 +186,6 @@ fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
         Entrance::Users => (quote!(::quorate_guest::Sender::User(__user)), forbidden),
         Entrance::Visitors => (TokenStream::new(), forbidden),
     };
-    let check_key =
-        functions.iter().any(|it| it.key.is_some()).then(|| quote!(__call.check_key(#cx)?;));
     let functions = functions.iter().enumerate();
     let reachable = functions.filter(|(_, it)| match entrance {
         Entrance::Clients => true,
@@ -202,7 +200,7 @@ fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
         quote!(#index => __function.reply(&#call),)
     });
     quote! {
-        #check_key
+        __call.check_key(#cx)?;
         let (__index, __function, mut __values) = __call.into_parts();
         match __index {
             #(#arms)*

@@ -69,13 +69,21 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
 impl<M: Module> Call<M, false> {
     /// Fails if the key of the command belongs to another partition.
     pub fn check_key(&self, cx: &mut Context<'_, M>) -> crate::Result<()> {
-        self.key()?.map_or(Ok(()), |key| place::check_key(place::rely_on(cx)?.as_ref(), &key))
+        if const { M::__MESSAGING.is_none() } {
+            return Ok(());
+        }
+        // A command without a key may write what belongs to any key.
+        let place = place::rely_on(cx)?;
+        self.key()?.map_or(Ok(()), |key| place::check_key(place.as_ref(), &key))
     }
 }
 
 impl<M: Module> Call<M, true> {
     /// Fails if the key of the query belongs to another partition.
     pub fn check_key(&self, cx: &ReadContext<'_>) -> crate::Result<()> {
+        if const { M::__MESSAGING.is_none() } {
+            return Ok(());
+        }
         self.key()?.map_or(Ok(()), |key| place::check_key(cx.place()?.as_ref(), &key))
     }
 }

@@ -1,7 +1,7 @@
 //! The receiver's side: takes each message once, and keeps a refusal until its sender has seen it.
 
 use super::protocol::{Delivered, Delivery, Message, Peer, Receipt, Refusal};
-use super::{MessageHandler, TEXT_BYTES_MAX, records, returned, shortened};
+use super::{MessageHandler, TEXT_BYTES_MAX, dropped_fields, records, returned, shortened};
 use crate::codec::check_numbers;
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
@@ -13,6 +13,8 @@ use crate::store::atomic::atomically;
 const INBOX: &str = "quorate.inbox";
 /// With so many refusals, a receipt still fits into a value and into a command.
 const REFUSALS_MAX: usize = 100;
+/// A named error that is too long keeps its name, and so much of its message.
+const NAMED_MESSAGE_CHARS_MAX: usize = 128;
 
 pub(super) fn all(cx: &ReadContext<'_>) -> Result<Vec<Receipt>> {
     records::all(cx, INBOX, |receipt: Receipt| Receipt { refusals: Vec::new(), ..receipt })
@@ -86,6 +88,10 @@ fn admit<'a, M>(
     let body = ty.decode(json).map_err(|why| format!("it is unreadable: {why}"))?;
     let read = ty.encode(&*body).map_err(|why| format!("it is unreadable: {why}"))?;
     check_numbers(json.as_bytes(), &read).map_err(|why| format!("it is unreadable: {why}"))?;
+    let reread = |json: &str| Some(ty.encode(&*ty.decode(json).ok()?).ok()?.get().to_owned());
+    if let Some(field) = dropped_fields::find(json, read.get(), &reread) {
+        return Err(format!("its handler does not know the field `{field}`"));
+    }
     if let Some(path) = handler.message.key {
         let checked = place::key_in(read.get(), path).and_then(|key| place::check_key(place, &key));
         checked.map_err(|error| error.message().to_owned())?;
@@ -95,6 +101,13 @@ fn admit<'a, M>(
 
 fn refusal(number: u64, error: &Error) -> Refusal {
     let payload = Some(error.clone().into_payload()).filter(|it| it.len() <= TEXT_BYTES_MAX);
-    let text = payload.unwrap_or_else(|| shortened(error.message().to_owned()));
+    let text = payload.unwrap_or_else(|| match error.name() {
+        Some(name) => {
+            let start: String = error.message().chars().take(NAMED_MESSAGE_CHARS_MAX).collect();
+            let message = serde_json::to_string(&start).expect("a string has JSON");
+            format!(r#"{{"error":"{name}","message":{message},"fields":null}}"#)
+        }
+        None => shortened(error.message().to_owned()),
+    });
     Refusal { number, code: error.code(), error: text }
 }

@@ -150,7 +150,10 @@ impl Pair {
         let handler = handler.ok_or_else(|| format!("the module has no outbox {outbox}"))?;
         let json = cx.host().get(&self.body_key(name, 0)).ok_or("it is no longer stored")?;
         let body = Values::new(vec![handler.message.ty.decode(&String::from_utf8_lossy(&json))?]);
-        atomically(cx, |cx| (handler.run)(cx, body, error)).map_err(|error| error.to_string())
+        cx.is_handling_refusal = true;
+        let result = atomically(cx, |cx| (handler.run)(cx, body, error));
+        cx.is_handling_refusal = false;
+        result.map_err(|error| error.to_string())
     }
 
     fn disagreement(&self, receipt: &Receipt) -> String {
@@ -184,7 +187,8 @@ pub(crate) fn send<M: Module>(
     if pair.count > 0 && pair.waiting == 0 {
         pair = Pair::load(cx, service, hash % pair.count + 1)?;
     }
-    if pair.waiting >= capacity {
+    // A full outbox could never drain if its refusals had to wait for room.
+    if pair.waiting >= capacity && !cx.is_handling_refusal {
         let text = format!("the outbox is full: {} messages wait for {service}", pair.waiting);
         return Err(Error::reserved(Error::OUTBOX_FULL, text));
     }
@@ -230,11 +234,15 @@ pub(super) fn route<M: Module>(
     }
     let waits = |it: &Pair| it.service == *service && it.partition != UNROUTED && it.waiting > 0;
     if unrouted.count != *count && all(cx)?.iter().any(waits) {
-        let old = unrouted.count;
-        return Err(wrong_state(format!("messages still wait for {old} partitions of {service}")));
+        // New messages wait here from now on, so that the other pairs can become empty.
+        let text = format!(
+            "{service} now has {count} partitions, but messages still wait for its former ones"
+        );
+        (unrouted.count, unrouted.stopped) = (0, Some(text));
+        return unrouted.finish(cx);
     }
     place::rely_on(cx)?;
-    unrouted.count = *count;
+    (unrouted.count, unrouted.stopped) = (*count, None);
     let mut bytes = 0;
     for moved in 0..unrouted.waiting.min((*limit).min(BATCH_MESSAGES_MAX).into()) {
         let message = unrouted.queued(cx, 0)?;
@@ -292,7 +300,7 @@ pub(super) fn acknowledge<M: Module>(
 pub(super) fn give_up<M: Module>(
     cx: &mut Context<'_, M>,
     handlers: &[RefusalHandler<M>],
-    GiveUp { service, partition, up_to }: &GiveUp,
+    GiveUp { service, partition, up_to, without_receiver }: &GiveUp,
     verdict: Verdict,
 ) -> Result<Pair> {
     let mut pair = Pair::load(cx, service, *partition)?;
@@ -306,7 +314,7 @@ pub(super) fn give_up<M: Module>(
     if pair.stopped.is_none() {
         return Err(wrong_state("this pair is not stopped".to_owned()));
     }
-    if pair.partition != UNROUTED {
+    if pair.partition != UNROUTED && !without_receiver {
         // A late batch may still arrive, so only the receiver can decide that a message has no effect.
         let first = if verdict == Verdict::Skip { &mut pair.skip } else { &mut pair.give_back };
         *first = count.max(*first);

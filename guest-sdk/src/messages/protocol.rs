@@ -265,4 +265,7 @@ pub struct GiveUp {
     pub partition: u32,
     /// The number of the last of them.
     pub up_to: u64,
+    /// The receiver is gone for good, so the sender decides alone.
+    #[serde(default)]
+    pub without_receiver: bool,
 }

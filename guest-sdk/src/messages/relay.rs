@@ -209,7 +209,8 @@ impl Courier {
         if let Some(reason) = reason {
             return self.stop(reason);
         }
-        if pair.partition == UNROUTED && pair.waiting == 0 {
+        let knows_count = pair.count == self.count && pair.stopped.is_none();
+        if pair.partition == UNROUTED && pair.waiting == 0 && (knows_count || self.count == 0) {
             return self.done(pair);
         }
         if let Err(why) = self.id.from.check(place.as_ref()) {
@@ -308,7 +309,9 @@ pub fn to_check(
             let id = PairId::new(from, pair);
             let differs = taken.remove(&id).unwrap_or_default() != pair.done
                 && find(inboxes, id.receiver(), pair.partition).is_some();
-            if differs || pair.waiting > 0 || pair.stopped.is_some() {
+            let has_old_count = pair.count > 0
+                && inboxes.keys().any(|to| to.service == id.receiver() && to.count != pair.count);
+            if differs || has_old_count || pair.waiting > 0 || pair.stopped.is_some() {
                 ids.insert(id);
             }
         }

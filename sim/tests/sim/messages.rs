@@ -256,6 +256,32 @@ fn full_outbox_fails_the_whole_command() {
 }
 
 #[test]
+fn refusal_is_sent_again_while_the_outbox_is_full() {
+    let mut world = World::new(0);
+    world.buy(&[RETRIED]);
+    world.carry(&[2; 2999]);
+    assert_eq!((world.refunded(), world.charged(1).last()), (vec![RETRIED], Some(&1)));
+}
+
+#[test]
+fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
+    let mut world = World::with_partitions(0, 4);
+    world.carry(&[1]);
+    world.buy(&[2]);
+    let shop = world.services.back_up(&world.shop, 1);
+    let mut world = World::with_partitions(0, 2);
+    world.services.restore(&shop);
+    world.stops("billing now has 2 partitions");
+    world.buy(&[3]);
+    let give_up =
+        json!({ "service": "billing", "partition": 3, "up-to": 2, "without-receiver": true });
+    command(world.services.partition(&world.shop, 1), &json!({ "quorate.return": give_up }))
+        .unwrap();
+    world.carry(&[4]);
+    assert_eq!((world.refunded(), world.charged(1)), (vec![2], vec![3, 4]));
+}
+
+#[test]
 fn trap_stops_only_its_pair_until_a_deployment() {
     let mut world = World::with_partitions(0, 4);
     world.buy(&[1, 2, TRAPS, 3]);
@@ -297,8 +323,12 @@ fn unreadable_and_misplaced_messages_are_not_taken() {
     };
     let charge = json!({ "account": "alice", "cents": 1 });
     assert_eq!(code(deliver(place(3, 4), charge.clone())), Error::WRONG_PLACE);
-    for (body, reason) in [(json!(7), "it is unreadable"), (charge, "belongs to partition 3 of 4")]
-    {
+    let newer = json!({ "account": "alice", "cents": 1, "currency": "EUR" });
+    for (body, reason) in [
+        (json!(7), "it is unreadable"),
+        (newer, "does not know the field `currency`"),
+        (charge, "belongs to partition 3 of 4"),
+    ] {
         let response = deliver(place(1, 4), body).unwrap();
         assert!(response["stopped"].as_str().unwrap().contains(reason), "{response}");
         assert_eq!(response["receipt"]["last"]["number"], 0);
@@ -431,7 +461,7 @@ fn only_the_relay_carries_messages() {
 }
 
 #[test]
-fn place_is_set_once_and_only_before_keyed_data() {
+fn place_is_set_once_and_only_before_the_first_command() {
     let order = |account: &str| Charge { account: account.to_owned(), cents: 1 };
     let mut sim = Sim::native::<Billing>();
     assert_eq!(query(&mut sim, &json!({ "quorate.place": null })), Value::Null);
@@ -453,6 +483,10 @@ fn place_is_set_once_and_only_before_keyed_data() {
     assert_eq!(used.new_id(order("alice")), Ok(1));
     assert_eq!(code(command(&mut used, &place(2, 4))), Error::WRONG_PLACE);
     assert_eq!(command(&mut used, &place(1, 1)), Ok(Value::Null));
+
+    let mut without_keys = Sim::native::<Shop>();
+    without_keys.buy("alice", vec![1]).unwrap();
+    assert_eq!(code(command(&mut without_keys, &place(2, 4))), Error::WRONG_PLACE);
 }
 
 const RETYPED: Outbox<u64> = Outbox::new("billing/charge");

@@ -18,9 +18,10 @@ _KEY_PATHS: dict[str, list[str]] = {}
 def _places(
     urls: abc.Sequence[str], partitions: abc.Sequence[str | abc.Sequence[str]] | None
 ) -> dict[str, list[str]]:
-    """Returns the nodes of each place. Without `partitions`, the only place is empty."""
+    """Returns the nodes of each place. Nodes do not check an empty place."""
     if partitions is None:
-        places = {"": urls}
+        # The addresses of several partitions must not pass for the nodes of one cluster.
+        places = {"1 of 1" if len(urls) > 1 and _KEY_PATHS else "": urls}
     elif urls:
         raise ValueError("pass either the addresses of nodes, or `partitions`")
     elif isinstance(partitions, str) or not 1 <= len(partitions) <= _PARTITIONS_MAX:
@@ -38,7 +39,7 @@ def _places(
 def _partition_of_key(key: str | int, count: int) -> int:
     """Returns a number from 1 to `count`: FNV-1a, then the finalizer of MurmurHash3."""
     state = 0x811C9DC5
-    for byte in key.encode(errors="replace") if isinstance(key, str) else b"%d" % key:
+    for byte in key.encode(errors="replace").lower() if isinstance(key, str) else b"%d" % key:
         state = (state ^ byte) * 0x01000193 & 0xFFFFFFFF
     state = (state ^ state >> 16) * 0x85EBCA6B & 0xFFFFFFFF
     state = (state ^ state >> 13) * 0xC2B2AE35 & 0xFFFFFFFF

@@ -30,7 +30,11 @@ function partitionClients(
     const link = new ClusterLink(trimmed, { ...options }, place);
     return { link, live: new LiveConnection(link) };
   };
-  if (typeof urls === "string" || Array.isArray(urls)) return [client(urls, "")];
+  if (typeof urls === "string") return [client(urls, "")];
+  if (Array.isArray(urls)) {
+    // The addresses of several partitions must not pass for the nodes of one cluster.
+    return [client(urls, urls.length > 1 && Object.keys(KEY_PATHS).length > 0 ? "1 of 1" : "")];
+  }
   const count = urls.partitions.length;
   if (!Array.isArray(urls.partitions) || count < 1 || count > PARTITIONS_MAX) {
     throw new RangeError(`\`partitions\` must be a list of 1 to ${PARTITIONS_MAX} partitions`);
@@ -44,7 +48,8 @@ function partitionClients(
 /** Returns a number from 1 to `count`: FNV-1a, then the finalizer of MurmurHash3. This never changes. */
 function partitionOfKey(key: string | number | bigint, count: number): number {
   let hash = 0x811c9dc5;
-  for (const byte of new TextEncoder().encode(`${key}`)) hash = Math.imul(hash ^ byte, 0x01000193);
+  const text = `${key}`.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
+  for (const byte of new TextEncoder().encode(text)) hash = Math.imul(hash ^ byte, 0x01000193);
   hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b);
   hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35);
   return (((hash ^ (hash >>> 16)) >>> 0) % count) + 1;
