@@ -79,6 +79,8 @@ class _Client:
     def _partition(self, number: int) -> Self:
         if not 1 <= number <= len(self._links):
             raise ValueError(f"the client has partitions 1 to {len(self._links)}, not {number}")
+        if not self._links[0].place:
+            raise ValueError("create the client with `partitions`")
         return self._with(self._links[number - 1])
 
     def _with(self, link: _Link) -> Self:

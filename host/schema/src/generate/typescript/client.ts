@@ -180,6 +180,7 @@ export class Quorate<C, N> {
   /** Returns a client for one partition, with the connections of this client. */
   protected $partition<T extends object>(Class: new (urls: string[]) => T, number: number): T {
     const client = this.$clients[number - 1];
+    if (client?.link.place === "") throw new RangeError("create the client with `{ partitions }`");
     if (client !== undefined) return Object.assign(new Class([]), { $clients: [client] });
     throw new RangeError(`the client has partitions 1 to ${this.$clients.length}, not ${number}`);
   }

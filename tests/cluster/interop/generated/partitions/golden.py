@@ -47,4 +47,5 @@ assert failure(lambda: keys.partition(0)) == "ValueError"
 assert failure(lambda: Keys(partitions=urls(65))) == "ValueError"
 assert failure(lambda: Keys(partitions=url)) == "ValueError"
 assert [it.reset() for it in Keys(partitions=urls(2)).partitions()] == ["p1: 1 of 2", "p2: 2 of 2"]
+assert failure(Keys(url).partitions) == "ValueError"
 assert Keys(f"{url}/alone").reset() == "alone: "

@@ -43,6 +43,7 @@ def check_refusals(partitions: list[str]) -> None:
 
 
 asyncio.run(with_asyncio())
+assert is_refused(Bank(*urls).query.total)
 check_refusals(urls[:2])
 check_refusals([urls[1], urls[0], urls[2]])
 assert [it.query.total() for it in bank.partitions()] == [8, 7, 0]
