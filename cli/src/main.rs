@@ -58,7 +58,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
         Command::Module(command) => module::run(command, options),
         Command::Call(args) => online_with_partitions(call::run(args, options), options),
         Command::Query(args) => online_with_partitions(query::run(args, options), options),
-        Command::Generate(args) => online(generate::run(args, options), options),
+        Command::Generate(args) => online_with_partitions(generate::run(args, options), options),
         Command::Stream(args) => online_with_partitions(stream::run(args, options), options),
         Command::Watch(args) => online(compat::watch(args, options), options),
         Command::OldSkip(args) => online(compat::repair_skip(args, options), options),

@@ -4,9 +4,9 @@ use clap::Args;
 use tokio::time::Instant;
 
 use super::credentials::SessionCredentials;
-use super::partitions::{any_schema, index_of, on_cluster};
+use super::partitions::{any_schema, index_of, on_cluster, service_schema};
 use super::session::Session;
-use super::topology::{DiscoveredTopology, discover, discover_members};
+use super::topology::{DiscoveredTopology, discover};
 use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
 use crate::payload::by_name::{self, CallKind, active_schema};
@@ -25,11 +25,7 @@ pub(crate) struct CallArgs {
 }
 
 pub(crate) async fn list_names(kind: CallKind, options: &GlobalArgs, deadline: Instant) -> Result {
-    let schema = match &options.clusters()?[..] {
-        [_] => active_schema(&discover_members(options, deadline).await?, deadline).await?,
-        partitions => any_schema(partitions, deadline).await?,
-    };
-    by_name::list(&schema, kind, options)
+    by_name::list(&service_schema(options, deadline).await?, kind, options)
 }
 
 /// Reads the payload as [`UserPayload::read`] does, and returns it with the cluster that its key leads to.

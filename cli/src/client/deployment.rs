@@ -108,7 +108,11 @@ impl<'a> Deployment<'a> {
         expected: Option<String>,
     ) -> Result<DeployOutput> {
         let output = self.store(code).await?;
-        self.activate(mode, expected, output).await
+        let output = self.activate(mode, expected, output).await?;
+        if mode == Mode::Reinstall && matches!(output.outcome, ActivationOutcome::AlreadyActive) {
+            eprintln!("warning: no data was deleted, because only another module is reinstalled");
+        }
+        Ok(output)
     }
 
     /// Does all that [`Deployment::deploy`] does before the activation.

@@ -17,7 +17,7 @@ use super::topology::{discover, discover_members};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
-use crate::payload::by_name::{CallKind, described_schema};
+use crate::payload::by_name::{CallKind, active_schema, described_schema};
 use crate::terminal::output::print_result;
 
 /// Runs `work` with the identity of a cluster. An error names the partition, if the service has several.
@@ -100,6 +100,14 @@ pub(crate) fn wrong_place(text: impl Into<String>) -> CliError {
         "the file of services must list all partitions, in their order; a new service gets its places\n\
          from `quorate --service NAME module deploy`",
     )
+}
+
+/// Gets the schema of the chosen cluster or service.
+pub(crate) async fn service_schema(options: &GlobalArgs, deadline: Instant) -> Result<Schema> {
+    match &options.clusters()?[..] {
+        [_] => active_schema(&discover_members(options, deadline).await?, deadline).await,
+        partitions => any_schema(partitions, deadline).await,
+    }
 }
 
 /// Gets the schema of the active module from the first partition that answers.

@@ -7,13 +7,12 @@ use quorate_schema::{Language, Precision, Schema};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::client::topology::discover_members;
+use crate::client::partitions::service_schema;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::module_file::read_module;
 use crate::module_file::schema::read_schema;
 use crate::options::GlobalArgs;
-use crate::payload::by_name::active_schema;
 use crate::terminal::output::{print, print_result};
 
 pub(crate) const HELP: &str = "\
@@ -93,10 +92,7 @@ struct GeneratedOutput<'a> {
 pub(crate) async fn run(args: &GenerateArgs, options: &GlobalArgs) -> Result {
     let schema: Schema = match &args.module {
         Some(file) => read_schema(file, &read_module(file)?)?,
-        None => {
-            let deadline = Instant::now() + options.timeout;
-            active_schema(&discover_members(options, deadline).await?, deadline).await?
-        }
+        None => service_schema(options, Instant::now() + options.timeout).await?,
     };
     let precision = args.precision();
     let client = schema

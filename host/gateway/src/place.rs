@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::records::ActivationKind;
-use quorate_core::state::{Fault, StateView};
+use quorate_core::state::{Fault, Order, StateView, Visit};
 use quorate_core::{query, stored_modules};
 use quorate_protocol::limits::COMMAND_BYTES_MAX;
 use quorate_protocol::v2::Outcome;
@@ -26,6 +26,8 @@ pub const PLACE_KEY: &[u8] = b"quorate.place\0";
 pub const DESCRIBE_QUERY: &[u8] = br#"{"quorate.describe":null}"#;
 
 const PARTITIONS_MAX: u32 = 64;
+/// The collection in which the library keeps the waiting messages.
+const QUEUE: &[u8] = b"quorate.queue";
 
 /// The place that the library of the module has stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +102,9 @@ pub struct Description {
     pub codec: String,
     pub schema: Option<Value>,
     pub place: Option<StoredPlace>,
+    /// Messages wait in the data, even if the active module knows nothing of them.
+    #[serde(default)]
+    pub waiting: bool,
     /// The oldest comes first.
     pub activations: Vec<DescribedActivation>,
 }
@@ -126,6 +131,7 @@ impl Description {
             codec: active.manifest.codec,
             schema: Schema::stored(state, None)?.map(|schema| schema.document().clone()),
             place: StoredPlace::read(state)?,
+            waiting: has_waiting_messages(state)?,
             activations: activations.collect(),
         };
         let payload = serde_json::to_vec(&description).expect("a description has JSON");
@@ -134,6 +140,16 @@ impl Description {
         }
         Ok(Outcome::Success { payload })
     }
+}
+
+fn has_waiting_messages(state: &dyn StateView) -> Result<bool, Fault> {
+    let [start, end] = [0, 1].map(|last| [&[MODULE_DATA], QUEUE, &[last]].concat());
+    let mut is_found = false;
+    state.scan(&start, Some(&end), Order::Ascending, &mut |_, _| {
+        is_found = true;
+        Visit::Stop
+    })?;
+    Ok(is_found)
 }
 
 #[cfg(test)]

@@ -29,6 +29,8 @@ use crate::options::GlobalArgs;
 use crate::terminal::escape::one_line;
 use crate::terminal::output::print;
 
+/// A custom section of WebAssembly, which changes only the hash of a module.
+const EMPTY_SECTION: &[u8] = b"\0\x06\x05empty";
 /// A developer changes clients and module together, so a break is only a warning.
 const ACTIVATION: ActivationArgs = ActivationArgs {
     argument: None,
@@ -233,6 +235,10 @@ impl<'a, P: Project> Watch<'a, P> {
         needs_place: bool,
     ) -> Result<DeployOutput> {
         let mut output = DeployOutput::default();
+        // The first partitions may have taken the module over their data, and an active module is not reinstalled.
+        let needs_new_hash = starts_empty && self.targets.len() > 1;
+        let code =
+            &if needs_new_hash { [code, EMPTY_SECTION].concat().into() } else { code.clone() };
         for (done, target) in self.targets.iter().enumerate() {
             let deploy = async {
                 target.running.first().await;

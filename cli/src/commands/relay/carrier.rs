@@ -11,13 +11,14 @@ use quorate_client::{
     CallError, CallRejection, Client, ConnectError, CurveTransport, NotAppliedReason,
 };
 use quorate_core::module::Trap;
+use quorate_gateway::place::{DESCRIBE_QUERY, Description};
 use quorate_guest::__private::protocol::{OutboxStatus, Query, Receipt};
 use quorate_guest::__private::relay::{Courier, Outcome, PairId, Request, Step, to_check};
 use quorate_guest::Place;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::status::Outboxes;
+use super::status::{Outboxes, STRANDED};
 use crate::client::identity;
 use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;
@@ -29,6 +30,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(3);
 /// Pause between two looks at a node that cannot wait for an entry, because it is too old.
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// A stopped pair waits for a person, and each attempt may use all the fuel of its receiver.
+const STOPPED_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// Pause between two comparisons of senders and receivers, which find a restore while no message waits.
 const COMPARISON_PAUSE: Duration = Duration::from_secs(5);
 /// The session of a killed relay expires after this time.
@@ -53,6 +56,8 @@ struct Route {
     id: PairId,
     courier: Courier,
     problem: Option<String>,
+    /// Grows while the pair stays stopped.
+    pause: Duration,
 }
 
 impl Relay {
@@ -151,12 +156,13 @@ impl Relay {
     fn route(&self, id: PairId) -> Route {
         let receiver = self.links.keys().find(|place| place.service == id.receiver());
         let courier = Courier::new(id.clone(), receiver.map_or(0, |place| place.count));
-        Route { id, courier, problem: None }
+        Route { id, courier, problem: None, pause: RETRY_PAUSE }
     }
 
     /// Runs rounds until no message waits. After a failure, it returns only when the next attempt is due.
     async fn carry(&self, mut route: Route) -> Route {
         let mut request = route.courier.start();
+        let pause = std::mem::replace(&mut route.pause, RETRY_PAUSE);
         let problem = loop {
             let step = match self.send(request).await {
                 Ok(outcome) => route.courier.next(outcome),
@@ -167,7 +173,12 @@ impl Relay {
                 Step::Done { pair, .. } if pair.waiting > 0 && pair.stopped.is_none() => {
                     route.courier.start()
                 }
-                Step::Done { pair, .. } => break pair.stopped,
+                Step::Done { pair, .. } => {
+                    if pair.stopped == route.problem {
+                        route.pause = (pause * 2).min(STOPPED_PAUSE_MAX);
+                    }
+                    break pair.stopped;
+                }
                 Step::Failed(why) => break Some(why),
             };
         };
@@ -175,7 +186,7 @@ impl Relay {
         let pair = format!("messages from {from} to {} {}", route.id.receiver(), to.partition);
         log_change(&mut route.problem, problem, &pair);
         if route.problem.is_some() {
-            sleep(RETRY_PAUSE).await;
+            sleep(route.pause).await;
         }
         route
     }
@@ -201,9 +212,19 @@ impl Relay {
     /// Returns the pairs of a sender. A module without messages refuses the query, and has none.
     async fn outbox(&self, from: &Place) -> Result<OutboxStatus, String> {
         match self.send(Request::query(from, &Query::Outbox(()))).await? {
-            Outcome::Success(json) => Ok(serde_json::from_slice(&json).unwrap_or_default()),
-            Outcome::Error(_) => Ok(OutboxStatus::default()),
-            Outcome::Trap(why) => Err(why),
+            Outcome::Success(json) if let Ok(status) = serde_json::from_slice(&json) => {
+                return Ok(status);
+            }
+            Outcome::Success(_) | Outcome::Error(_) => {}
+            Outcome::Trap(why) => return Err(why),
+        }
+        let describe =
+            Request { to: from.clone(), is_query: true, payload: DESCRIBE_QUERY.to_vec() };
+        let is_waiting =
+            |json: &[u8]| serde_json::from_slice(json).is_ok_and(|it: Description| it.waiting);
+        match self.send(describe).await? {
+            Outcome::Success(json) if is_waiting(&json) => Err(STRANDED.to_owned()),
+            _ => Ok(OutboxStatus::default()),
         }
     }
 

@@ -19,6 +19,10 @@ use crate::terminal::escape::one_line;
 /// A pair is stuck if a message has waited for longer, as when no relay runs.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// A rollback can leave messages behind.
+pub(super) const STRANDED: &str =
+    "messages wait, but the active module has no outbox: deploy the one that sent them";
+
 /// The last answer of each sender. `None` if it gave none.
 pub(super) type Outboxes = BTreeMap<Place, Option<OutboxStatus>>;
 
@@ -28,12 +32,7 @@ pub(crate) async fn stuck_pairs(options: &GlobalArgs, deadline: Instant) -> Resu
     match active_schema(&topology, deadline).await {
         Ok(schema) if schema.document()["outboxes"].is_object() => {}
         Err(error) if error.exit() == Exit::UNREACHABLE => return Err(error),
-        // A rollback can leave messages behind.
-        _ if has_waiting_messages(options).await? => {
-            let text =
-                "messages wait, but the active module has no outbox: deploy the one that sent them";
-            return Ok(vec![text.to_owned()]);
-        }
+        _ if has_waiting_messages(options).await? => return Ok(vec![STRANDED.to_owned()]),
         _ => return Ok(Vec::new()),
     }
     // A stale query needs no session, which the module might refuse. The leader is asked first.
