@@ -170,7 +170,7 @@ fn partitions(members: &mut Scope) -> String {
 
     def {all}(self) -> list[Self]:
         """Returns a client for each partition."""
-        return [self._with(link) for link in self._links]
+        return [self._partition(at + 1) for at in _builtins.range(_builtins.len(self._links))]
 "#
     )
 }

@@ -1,6 +1,6 @@
 // The arguments are three partitions of the template `partitioned`. alice is in the first, and bob in the second.
 
-import { deepStrictEqual, rejects, throws } from "node:assert";
+import { deepStrictEqual, rejects } from "node:assert";
 import { Counter as Bank, QuorateStore } from "./bank";
 
 async function main(): Promise<void> {
@@ -31,7 +31,7 @@ async function main(): Promise<void> {
 
   await rejects(bank.partition(3).open({ account: "alice" }), { code: 0xffff_000e });
   await rejects(new Bank(urls).query.total(), { type: "wrong-place" });
-  throws(() => new Bank(urls.slice(0, 1)).partitions(), RangeError);
+  await rejects((async () => new Bank(urls.slice(0, 1)).partitions())(), { name: "RangeError" });
   for (const partitions of [urls.slice(0, 2), [urls[1], urls[0], urls[2]]]) {
     const wrong = new Bank({ partitions });
     const refusal = { type: "wrong-place", applied: "no" };
