@@ -3,6 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 use std::time::Duration;
 
@@ -32,8 +34,13 @@ fn settings() -> Settings {
     Settings { election_timeout, ..Settings::default() }
 }
 
-fn build_module() -> Vec<u8> {
-    let dir = CrateDir::create("relayed-bank", "partitioned");
+/// Builds the template, or another source in its place.
+fn build_module(source: Option<&str>) -> Vec<u8> {
+    let name = if source.is_some() { "earlier-bank" } else { "relayed-bank" };
+    let dir = CrateDir::create(name, "partitioned");
+    if let Some(source) = source {
+        fs::write(dir.folder.join("src/lib.rs"), source).unwrap();
+    }
     let lock = concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.lock");
     fs::copy(lock, dir.folder.join("Cargo.lock")).unwrap();
     let built = quorate(&dir.folder, &["module", "build", "--offline", "-o", "json"]);
@@ -44,7 +51,7 @@ fn build_module() -> Vec<u8> {
 impl Bank {
     /// Starts the clusters and the relays, and opens the accounts.
     async fn start() -> Self {
-        let (directory, module) = (TempDir::new().unwrap(), build_module());
+        let (directory, module) = (TempDir::new().unwrap(), build_module(None));
         let mut bank = Self { directory, module, clusters: Vec::new(), relays: Vec::new() };
         for _ in 0..PARTITIONS {
             bank.clusters.push(Cluster::start_with(settings()).await.unwrap());
@@ -284,4 +291,86 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
     assert_eq!(balance(&client, &restored).await, DEPOSIT + 99 + 10 + 99);
     assert_eq!(balance(&client, &third).await, DEPOSIT + 1003);
     bank.wait_for_list(0, "healthy").await;
+}
+
+const WITHOUT_MESSAGES: &str = r#"
+use quorate_guest::prelude::*;
+
+const BALANCES: Map<String, u64> = Map::new("balances");
+const TOTAL: Item<u64> = Item::new("total");
+
+pub struct Bank;
+
+#[module(name = "relayed-bank", collections(BALANCES, TOTAL))]
+impl Bank {
+    #[query]
+    fn total(cx: &ReadContext) -> Result<u64> {
+        Ok(TOTAL.get(cx)?.unwrap_or(0))
+    }
+}
+"#;
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_strands() {
+    let (directory, module) = (TempDir::new().unwrap(), build_module(None));
+    let mut bank = Bank { directory, module, clusters: Vec::new(), relays: Vec::new() };
+    fs::write(bank.directory.path().join("old.wasm"), build_module(Some(WITHOUT_MESSAGES)))
+        .unwrap();
+    for _ in 0..2 {
+        let settings = Settings { nodes: 1, secure: true, ..settings() };
+        bank.clusters.push(Cluster::start_with(settings).await.unwrap());
+    }
+    for (file, identity) in [("services.toml", "keys/admin"), ("relay.toml", "relay")] {
+        let table = |it: &Cluster| {
+            let (endpoints, identity) = (it.endpoints(), it.folder().join(identity));
+            format!(
+                "[[services.bank.partitions]]\nendpoints = {endpoints:?}\nidentity = {identity:?}\n"
+            )
+        };
+        let text: String = bank.clusters.iter().map(table).collect();
+        fs::write(bank.directory.path().join(file), text).unwrap();
+    }
+    let run =
+        |line: &str| succeed(&mut bank.command(&format!("--service bank {line} --timeout 5m")));
+    for (number, cluster) in (1..).zip(&bank.clusters) {
+        let out = cluster.folder().join("relay");
+        run(&format!("--partition {number} access add relay --out {}", out.display()));
+        let deploy = ["module", "deploy", "old.wasm", "--break-clients", "--timeout", "5m"];
+        succeed(cluster.quorate_command(&deploy).current_dir(bank.directory.path()));
+    }
+    succeed(bank.deployment(0).arg("--break-clients"));
+    run("generate ts --out bank.ts");
+    // alice is in partition 1, and carol in partition 2.
+    run("call open account=alice");
+    run("call open account=carol");
+    run("call deposit account=alice amount=9");
+    run("call transfer from=alice to=carol amount=4");
+
+    let batch = r#"{"quorate.batch":{"service":"self","partition":0,"limit":1}}"#;
+    let query = format!("--service bank --partition 1 query {batch}");
+    assert_eq!(bank.command(&query).output().unwrap().status.code(), Some(1));
+    succeed(&mut bank.command(&format!("--services relay.toml {query}")));
+
+    run("--partition 1 module rollback --break-clients --force");
+    bank.wait_for_list(5, "the active module has no outbox").await;
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let relay = bank.command(&format!("relay --services relay.toml --listen {address}"));
+    let (_relay, lines) = Process::with_log(relay);
+    let warns = async || lines.try_iter().any(|it| it.contains("bank 1 of 2: messages wait, but"));
+    wait_until("the relay warns", warns).await;
+    let senders_up = async |expected: [u8; 2]| {
+        let (mut stream, mut metrics) = (TcpStream::connect(address).unwrap(), String::new());
+        write!(stream, "GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
+        stream.read_to_string(&mut metrics).unwrap();
+        (1..)
+            .zip(expected)
+            .all(|(number, up)| metrics.contains(&format!("from_partition=\"{number}\"}} {up}")))
+    };
+    wait_until("the relay has asked both", async || senders_up([0, 1]).await).await;
+
+    succeed(bank.deployment(0).arg("--break-clients"));
+    wait_until("the money arrives", async || run("query balance account=carol").trim() == "4")
+        .await;
+    assert!(senders_up([1, 1]).await);
 }
