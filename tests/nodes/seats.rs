@@ -17,7 +17,8 @@ use tokio::time::{Instant, sleep};
 use crate::memory::start::settings;
 use crate::memory::{Cluster, NODES, NodeSetup, done, get, set, value, wait_until};
 
-const LONG: Duration = Duration::from_secs(100);
+/// Longer than a node must be silent to lose its seat.
+const LONG: Duration = Duration::from_secs(40);
 
 /// Starts three seats, with a key in their data and node 1 as the leader.
 async fn start() -> Cluster {

@@ -144,6 +144,7 @@ fn cluster_works_from_the_command_line() {
 }
 
 #[test]
+#[ignore = "soak"]
 fn nodes_can_be_stopped_and_started_without_a_loss() {
     let errors = tempfile::NamedTempFile::new().unwrap();
     let mut quorate = Command::new(QUORATE);

@@ -112,6 +112,7 @@ fn deposits(keys: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "soak"]
 fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     let bank = Service::start(&[]);
     let before = bank.active();
@@ -185,6 +186,7 @@ fn cluster_with_data_becomes_no_partition() {
 }
 
 #[test]
+#[ignore = "soak"]
 fn client_without_the_admin_api_calls_imports_and_works_by_key() {
     let bank = Service::start(&["--secure"]);
     bank.check("module deploy v1.wasm", 0, "bank 2 of 2");

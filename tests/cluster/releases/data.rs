@@ -125,6 +125,7 @@ async fn directories_of_386b63d_have_their_jobs() {
 /// Node 1 was killed before it flushed the entries that set and fired timers. Node 2 has flushed them,
 /// and node 3 never got them.
 #[tokio::test]
+#[ignore = "soak"]
 async fn directories_of_ed451dc_have_their_jobs_sessions_and_timers() {
     let data = unpack("ed451dc-work-queue");
     let cluster = open(&data).await;

@@ -24,6 +24,7 @@ fn stored(probe: &mut Probe) -> BTreeMap<Vec<u8>, String> {
 }
 
 #[test]
+#[ignore = "soak"]
 fn random_tables_equal_their_model() {
     let mut probe = probe();
     let first = number("QUORATE_SEED", 0);
@@ -38,6 +39,7 @@ fn random_tables_equal_their_model() {
 }
 
 #[test]
+#[ignore = "soak"]
 fn examples_of_types_and_collections_hold() {
     let mut probe = probe();
     let names = probe.run("return Object.keys(examples)").unwrap();

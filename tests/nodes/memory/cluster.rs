@@ -8,7 +8,7 @@ use quorate_core::state::Fault;
 use quorate_gateway::client_socket::Caller;
 use quorate_node::StartError;
 use quorate_node::config::JoinToken;
-use quorate_protocol::v2::{RejectReason, ServerMessage};
+use quorate_protocol::v2::{RejectReason, ServerMessage, SessionCloseReason};
 use quorate_raft::types::NodeId;
 use quorate_storage::memory_disk::MemoryDisk;
 
@@ -219,7 +219,11 @@ impl Cluster {
                 ServerMessage::SessionCreated { session, secret, generation, .. } => {
                     return (client, SessionCredentials { session, secret, generation });
                 }
-                ServerMessage::SessionRejected { reason: RejectReason::NotLeader, .. } => {}
+                ServerMessage::SessionRejected { reason: RejectReason::NotLeader, .. }
+                | ServerMessage::SessionClosed {
+                    reason: SessionCloseReason::NotLeaderAnymore,
+                    ..
+                } => {}
                 other => panic!("no session was created: {other:?}"),
             }
         }

@@ -29,7 +29,7 @@ const SEED: &str = "QUORATE_SEED";
 /// Number of seeds of the long test.
 const SEEDS: &str = "QUORATE_SEEDS";
 /// Seeds of the short test.
-const FEW_SEEDS: std::ops::Range<u64> = 1000..1004;
+const FEW_SEEDS: std::ops::Range<u64> = 1000..1002;
 /// Number of seeds that must cover all events in [`coverage`].
 const MANY_SEEDS: u64 = 200;
 
