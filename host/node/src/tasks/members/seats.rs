@@ -91,10 +91,10 @@ impl Members {
         consensus.read_index().await.map_err(|error| error.to_string())?;
         let silent = self.watched.silent(&self.node);
         if self.check_seat_level().is_err() {
-            // A founder that was lost at once has never told its levels. Its successor supports seats.
+            // Founders that were lost at once have never told their levels. All nodes in seats support them.
             let upgrader =
                 LevelUpgrader { node: self.node.clone(), announced: self.announced.clone() };
-            let is_lost = |node| seat_of(node) == seat && silent.contains(&node);
+            let is_lost = |node| settings.seat.is_some() && silent.contains(&node);
             upgrader.raise_levels(is_lost).await.map_err(|fault| fault.to_string())?;
             self.check_seat_level()?;
         }
