@@ -93,7 +93,7 @@ test("a field that the handler does not know stops the pair, unless it is null",
     };
     return JSON.parse(await sim.send("call", JSON.stringify({ "quorate.deliver": delivery }))).stopped;
   };
-  assert.match(await deliver("urgent"), /does not know the field `note`/);
+  assert.match(await deliver("urgent"), /expected only known fields, .* `note`/);
   assert.equal(await deliver(null), null);
 });
 
@@ -106,8 +106,6 @@ test("messages for the former partitions of a receiver are returned without it",
   await sim.call.buy({ order: 7n, cents: 1 });
   await send("route", { count: 1, limit: 1 });
   assert.match((await send("route", { count: 2, limit: 1 })).stopped, /now has 2 partitions/);
-  const after = { number: 0, mark: "", refused: 0 };
-  await send("acknowledge", { partition: 1, after, limit: 1, receipt: null, stopped: "gone" });
   await send("return", { partition: 1, "up-to": 1, "without-receiver": true });
   assert.match(`${await sim.query.state(7n)}`, /an operator has returned/);
   const { count, stopped } = await send("route", { count: 2, limit: 1 });

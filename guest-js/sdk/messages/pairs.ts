@@ -264,7 +264,8 @@ export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip"
   const count = upTo - pair.done.number;
   if (count <= 0) return pair;
   if (count > pair.waiting) throw wrongState(`this pair has no message ${upTo}`);
-  if (pair.stopped === null) throw wrongState("this pair is not stopped");
+  // A receiver that does not answer stops no pair.
+  if (pair.stopped === null && !withoutReceiver) throw wrongState("this pair is not stopped");
   // A late batch may still arrive, so only the receiver can decide that a message has no effect.
   if (pair.partition !== UNROUTED && !withoutReceiver) {
     return finish({ ...pair, [verdict]: Math.max(pair[verdict], count) });

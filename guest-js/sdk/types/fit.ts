@@ -8,6 +8,8 @@ export const fit = {
   isStoring: false,
   /** True while a union compares its variants. Objects count the fields that they drop only then. */
   isComparing: false,
+  /** True while a message is read. Objects then refuse a field that they do not know, unless it is `null`. */
+  refusesUnknown: false,
   /** Grows by 1 for each value that is filled in, renamed or rounded, and by `DROPPED` for each lost field. */
   distance: 0,
 };

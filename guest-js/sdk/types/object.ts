@@ -50,8 +50,14 @@ function converter(steps: Step[]): (value: unknown) => never {
       if (converted === BAD) return inside(from) as never;
       if (converted !== undefined || isInherited) result[to] = converted;
     }
-    if (fit.isComparing) {
-      for (const name in value) if (!known.has(name) && value[name] !== undefined) fit.distance += DROPPED;
+    if (fit.isComparing || fit.refusesUnknown) {
+      for (const name in value) {
+        if (known.has(name) || value[name] === undefined) continue;
+        fit.distance += DROPPED;
+        if (!fit.refusesUnknown || value[name] === null) continue;
+        mismatch("only known fields", value[name]);
+        return inside(name) as never;
+      }
     }
     return result as never;
   };

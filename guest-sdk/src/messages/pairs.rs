@@ -311,7 +311,8 @@ pub(super) fn give_up<M: Module>(
     if count > pair.waiting {
         return Err(wrong_state(format!("this pair has no message {up_to}")));
     }
-    if pair.stopped.is_none() {
+    // A receiver that does not answer stops no pair.
+    if pair.stopped.is_none() && !without_receiver {
         return Err(wrong_state("this pair is not stopped".to_owned()));
     }
     if pair.partition != UNROUTED && !without_receiver {

@@ -209,14 +209,21 @@ impl Courier {
         if let Some(reason) = reason {
             return self.stop(reason);
         }
-        let knows_count = pair.count == self.count && pair.stopped.is_none();
-        if pair.partition == UNROUTED && pair.waiting == 0 && (knows_count || self.count == 0) {
+        let is_unknown = self.count < pair.partition.max(1);
+        if pair.waiting == 0 && is_unknown && pair.stopped.is_some() {
+            // Nothing waits for a receiver that is gone, so the reason no longer matters.
+            self.waits_for = Awaited::Acknowledged(None);
+            return self.report(None, None);
+        }
+        let has_count =
+            pair.partition == UNROUTED && pair.count == self.count && pair.stopped.is_none();
+        if pair.waiting == 0 && (is_unknown || has_count) {
             return self.done(pair);
         }
         if let Err(why) = self.id.from.check(place.as_ref()) {
             return self.stop(format!("the relay mistakes the sender: {why}"));
         }
-        if self.count < pair.partition.max(1) {
+        if is_unknown {
             let (service, count) = (self.id.receiver(), self.count);
             return self.stop(match count {
                 0 => format!("the relay knows no service {service}"),

@@ -279,6 +279,15 @@ fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
         .unwrap();
     world.carry(&[4]);
     assert_eq!((world.refunded(), world.charged(1)), (vec![2], vec![3, 4]));
+
+    // The replacement is gone, too, before the sender has learned its count.
+    world.services.restore(&shop);
+    world.stops("billing now has 2 partitions");
+    let (stopped, mut services) = (world.services.back_up(&world.shop, 1), Services::new(0));
+    let shop = services.add("shop", 1, Sim::native::<Shop>);
+    services.restore(&stopped);
+    command(services.partition(&shop, 1), &json!({ "quorate.skip": give_up })).unwrap();
+    assert_eq!(services.deliver(), Ok(()));
 }
 
 #[test]
