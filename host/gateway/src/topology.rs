@@ -19,9 +19,7 @@ impl Topology {
             client: member.client,
             admin: member.admin,
         };
-        // The first node of a restored cluster adds its addresses only when it leads.
-        let members = consensus.members().into_iter().filter(|(_, it)| !it.client.is_empty());
-        let members = members.map(member).collect();
+        let members = consensus.members().into_iter().map(member).collect();
         Self { leader: leader.map(NodeId), members }
     }
 

@@ -36,6 +36,7 @@ pub struct Consensus {
     failure: Arc<NodeFailure>,
     reports: PeerReports,
     last_appends: LastAppends,
+    own_addresses: Arc<Member>,
 }
 
 impl fmt::Debug for Consensus {
@@ -226,6 +227,7 @@ impl Consensus {
         state: StateStore,
         failure: Arc<NodeFailure>,
         reports: PeerReports,
+        own_addresses: Arc<Member>,
     ) -> Self {
         // Other metrics change with each entry, and would wake this task each time.
         let mut metrics = raft.server_metrics();
@@ -237,7 +239,7 @@ impl Consensus {
             }
         });
         let last_appends = LastAppends::default();
-        Self { raft, driver, state, leadership, failure, reports, last_appends }
+        Self { raft, driver, state, leadership, failure, reports, last_appends, own_addresses }
     }
 
     /// Appends an entry to the log. The order of the calls is the order in the log. The returned
@@ -343,7 +345,13 @@ impl Consensus {
     pub fn members(&self) -> BTreeMap<NodeId, Member> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect()
+        let with_addresses = |(id, member): (&NodeId, &Member)| {
+            // The first node of a restored cluster stores its addresses only after it has begun to lead.
+            let lacks_addresses = *id == metrics.id && member.raft.is_empty();
+            let known = if lacks_addresses { &self.own_addresses } else { member };
+            (*id, Member { incarnation: member.incarnation, ..known.clone() })
+        };
+        metrics.membership_config.nodes().map(with_addresses).collect()
     }
 
     /// Returns the address at which a member serves clients.

@@ -13,11 +13,14 @@ use super::machine::{Applier, ApplyLoopHandle, StateMachineAdapter};
 use super::network::Transport;
 use super::network::peer_client::{Network, Peers};
 use super::timing::Timing;
+use super::types::Member;
 
 /// Settings of this node for Raft.
 #[derive(Debug)]
 pub struct Options<'a> {
     pub cluster_name: &'a str,
+    /// The addresses of this node.
+    pub member: &'a Member,
     pub timing: &'a Timing,
     /// Stack of the apply thread, which runs the module.
     pub stack_bytes: usize,
@@ -56,7 +59,14 @@ pub async fn start(
     let config = raft_config(options.cluster_name, options.timing)?;
     let raft = Raft::new(node, config, network, log.clone(), state_machine).await;
     let raft = raft.map_err(|error| error.to_string())?;
-    let consensus = Consensus::new(raft, driver, state, failure, peers.reports.clone());
+    let consensus = Consensus::new(
+        raft,
+        driver,
+        state,
+        failure,
+        peers.reports.clone(),
+        Arc::new(options.member.clone()),
+    );
     Ok(StartedRaft { consensus, peers, apply_thread, apply_loop })
 }
 

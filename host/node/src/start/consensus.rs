@@ -110,6 +110,7 @@ pub(crate) async fn start_consensus(
     let failure = Arc::new(NodeFailure::default());
     let options = start::Options {
         cluster_name: &settings.cluster_name,
+        member: &settings.member,
         timing: &settings.timing,
         stack_bytes: THREAD_STACK_BYTES,
     };
