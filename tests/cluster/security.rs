@@ -108,9 +108,11 @@ async fn removed_client_is_disconnected() {
 
 /// Sends the request of a web page to every port of the first server, and prints the answers.
 const POST_TO_EVERY_PORT: &str = r"
+# The node may close the connection after the first line.
+trap '' PIPE
 for port in 7400 7401 7402; do
     exec {socket}<>/dev/tcp/10.0.0.1/$port
-    printf 'POST /v1/members HTTP/1.1\r\nHost: 10.0.0.1:%s\r\nOrigin: http://example.org\r\n\r\n' $port >&$socket
+    printf 'POST /v1/members HTTP/1.1\r\nHost: 10.0.0.1:%s\r\nOrigin: http://example.org\r\n\r\n' $port >&$socket || true
     timeout 10 cat <&$socket | tr -d '\0' || true
 done
 ";

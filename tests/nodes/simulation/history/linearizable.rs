@@ -30,6 +30,13 @@ struct Operation {
     answer: Option<u64>,
 }
 
+impl Operation {
+    /// Returns true if the operation would get too high an answer, from this value of the total on.
+    fn is_passed_by(&self, value: u64) -> bool {
+        self.answer.is_some_and(|answer| self.effect.apply(value).1 > answer)
+    }
+}
+
 impl Effect {
     /// Returns the new value of the object and the answer.
     fn apply(self, value: u64) -> (u64, u64) {
@@ -119,6 +126,7 @@ fn search(operations: &[Operation]) -> Option<bool> {
     let mut tried = BTreeSet::from([begin.clone()]);
     let mut prefixes = vec![begin];
     let mut steps = 0;
+    let only_grows = operations.iter().all(|it| matches!(it.effect, Effect::Add(_) | Effect::Read));
     while let Some(prefix) = prefixes.pop() {
         let left = || (prefix.first..operations.len()).filter(|at| !prefix.taken.contains(at));
         if left().all(|at| operations[at].answer.is_none()) {
@@ -127,6 +135,10 @@ fn search(operations: &[Operation]) -> Option<bool> {
         // The next operation must have started before any other one ended.
         let returned = left().map(|at| operations[at].returned).min();
         let returned = returned.expect("operations are left");
+        // Without this, the search tries all subsets of the additions whose outcome is unknown.
+        if only_grows && left().any(|at| operations[at].is_passed_by(prefix.value)) {
+            continue;
+        }
         for at in left().take_while(|at| operations[*at].invoked < returned) {
             steps += 1;
             if steps > STEPS_MAX {
