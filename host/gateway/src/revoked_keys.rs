@@ -17,7 +17,7 @@ pub(super) struct RevokedKeys {
 
 impl RevokedKeys {
     pub(super) fn has_key_of(&self, connection: &Connection) -> bool {
-        let key = connection.acts_for.key.or(connection.caller.as_ref().and_then(|it| it.key));
+        let key = connection.acts_for.key.or_else(|| connection.caller.as_ref()?.key);
         key.is_some_and(|key| self.keys.contains(&key))
     }
 
