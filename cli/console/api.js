@@ -17,13 +17,16 @@ export class RequestError extends Error {
 
 /** The secret of this console, from the address of the page. */
 export const secret = new URLSearchParams(location.search).get("key");
+/** The cluster that this tab shows. Null stands for the first one of the console. */
+export const chosenCluster = new URLSearchParams(location.search).get("cluster");
 
 /**
  * @param {string} path
  * @param {RequestInit} options
  */
 async function request(path, options) {
-  const headers = { authorization: `Bearer ${secret}` };
+  const headers = new Headers({ authorization: `Bearer ${secret}` });
+  if (chosenCluster !== null) headers.set("quorate-cluster", chosenCluster);
   /** @returns {never} */
   const fail = () => {
     const message = options.signal?.aborted
@@ -38,6 +41,12 @@ async function request(path, options) {
   if (!response.ok) throw new RequestError(body.error);
   return body;
 }
+
+/**
+ * Returns the names of the clusters that this console can show.
+ * @returns {Promise<string[]>}
+ */
+export const getClusters = () => request("/clusters", { signal: AbortSignal.timeout(READ_MS_MAX) });
 
 /**
  * Returns the report of `quorate cluster status`. Requests to a node need its result.

@@ -30,6 +30,8 @@ export class Cluster {
   /** @type {number | null} The time of the last report. Unlike `performance.now`, it counts a suspend. */
   checkedAt = null;
   name = "";
+  /** The start of a command line for this cluster. */
+  cli = "quorate";
 
   async check() {
     try {
@@ -38,6 +40,7 @@ export class Cluster {
       [this.#report, this.failure, this.checkedAt] = [report, null, Date.now()];
       const own = this.#nodes.find((node) => node.status)?.status?.["cluster-name"];
       this.name = report.service ?? own ?? this.name;
+      if (report["service-flags"]) this.cli = `quorate ${report["service-flags"]}`;
     } catch (error) {
       [this.#report, this.failure] = [null, messageOf(error)];
     }

@@ -3,6 +3,7 @@
 import { messageOf } from "./api.js";
 import { Cluster } from "./cluster.js";
 import { create, prose } from "./elements.js";
+import { offerClusters } from "./menu.js";
 import { openCall } from "./pages/call.js";
 import { openClients } from "./pages/clients.js";
 import { openData } from "./pages/data.js";
@@ -90,6 +91,7 @@ function openPage() {
 addEventListener("hashchange", openPage);
 document.addEventListener("visibilitychange", showVerdict);
 openPage();
+offerClusters(find("#cluster"));
 
 const measure = oneAtATime(() => recorder.measure(cluster));
 

@@ -3,7 +3,7 @@
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Tone } from "./elements.js" */
 /** @import { Filter, Metrics, Series } from "./metrics.js" */
-import { getFromNode, secret } from "./api.js";
+import { chosenCluster, getFromNode, secret } from "./api.js";
 import { moduleName } from "./format.js";
 import { parse, quantile, rates, sum } from "./metrics.js";
 import { verdictOf } from "./verdict.js";
@@ -12,7 +12,7 @@ const KEPT_MS = 30 * 60_000;
 /** The rates of single functions are means over this time. */
 const RECENT_MS = 60_000;
 const EVENTS_MAX = 100;
-const STORAGE_KEY = `recorder ${secret}`;
+const STORAGE_KEY = `recorder ${secret} ${chosenCluster}`;
 /** Outcomes of requests that have reached the module. */
 const EXECUTED = ["applied", "answered", "application-error", "trapped"];
 

@@ -6,6 +6,8 @@ export interface Report {
   healthy: boolean;
   /** The name from `--service`, with the partition. */
   service?: string;
+  /** The flags with which the CLI chooses this cluster. */
+  "service-flags"?: string;
   leader?: string;
   problems: string[];
   notes: string[];

@@ -52,7 +52,7 @@ fn run(command: &Command, options: &GlobalArgs) -> Result {
     match command {
         Command::Serve(args) => serve::run(args, options),
         Command::Dev(args) => dev::run(args, options),
-        Command::Console(args) => online(console::run(args, options), options),
+        Command::Console(args) => console::run(args, options),
         Command::Compile(args) => compile::run(args),
         Command::New(args) => new::run(args, options),
         Command::Module(command) => module::run(command, options),

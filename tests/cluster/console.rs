@@ -2,10 +2,10 @@
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use quorate_protocol::NodeId;
-use quorate_tests::{Cluster, Process, Settings, succeed};
+use quorate_tests::{Cluster, Process, Settings, free_ports, succeed};
 use serde_json::json;
 
 use super::interop::environment::Environment;
@@ -14,15 +14,37 @@ fn in_repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
+/// Gives the console three services: `orders`, a new cluster without encryption, and one whose identity is missing.
+async fn add_services(orders: &Cluster, console: &mut Command) -> Cluster {
+    let billing = Cluster::start(1).await.unwrap();
+    let text = format!(
+        "[services.orders]\nendpoints = {:?}\nidentity = 'keys/admin'\n\
+         [services.billing]\nendpoints = {:?}\n\
+         [services.locked]\nendpoints = ['tcp://127.0.0.1:{}']\nidentity = 'no-such-identity'\n",
+        orders.endpoints(),
+        billing.endpoints(),
+        free_ports()
+    );
+    std::fs::write(orders.folder().join("services.toml"), text).unwrap();
+    console.current_dir(orders.folder()).env_remove("QUORATE_IDENTITY");
+    console.args(["--all-services", "--service", "orders"]);
+    billing
+}
+
 /// Runs a scenario of `browser.js`. The script prints a line for each thing that it wants done to the
 /// cluster, and waits for a line in return.
 async fn run_in_browser(scenario: &str, module: &str) {
     let environment = Environment::browser();
     let module = in_repository(&format!("modules/prebuilt/{module}.wasm")).display().to_string();
-    let secure = scenario == "clients";
+    let secure = matches!(scenario, "clients" | "services");
     let settings = Settings { module: module.clone(), secure, http: true, ..Settings::default() };
     let mut cluster = Cluster::start_with(settings).await.unwrap();
     let mut command = cluster.quorate_command(&["console", "--port", "0"]);
+    let _other = if scenario == "services" {
+        Some(add_services(&cluster, &mut command).await)
+    } else {
+        None
+    };
     let (console, mut output) = Process::with_output(&mut command);
     let line = output.next().unwrap().unwrap();
     let setting = json!({
@@ -73,6 +95,12 @@ async fn page_of_clients_shows_a_revocation() {
 #[ignore = "soak"]
 async fn pages_tell_the_truth_in_an_incident() {
     run_in_browser("incident", "probe").await;
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn menu_leads_to_each_service_with_its_identity() {
+    run_in_browser("services", "kv").await;
 }
 
 #[test]

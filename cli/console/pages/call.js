@@ -106,7 +106,7 @@ export function openCall(main, cluster) {
     const [json, command] = [payload.value, kind === "command" ? "call" : "query"];
     output.replaceChildren();
     const { answer, index } = await callModule(kind, json);
-    const shell = `quorate ${command} '${json.replaceAll("'", "'\\''")}'`;
+    const shell = `${cluster.cli} ${command} '${json.replaceAll("'", "'\\''")}'`;
     output.replaceChildren(
       heading("Answer", soft(`at log entry ${count(index)}`)),
       panel(create("pre", {}, indented(answer))),

@@ -5,8 +5,8 @@
 //! the page sends it with each request.
 
 mod files;
+mod proxy;
 
-use std::cell::RefCell;
 use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,36 +22,26 @@ use hyper::header::{
 };
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{HeaderMap, Method, Request, Response, StatusCode};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use quorate_admin_api::ApiError;
-use quorate_protocol::v2::Member;
 use serde_json::json;
-use serde_json::value::RawValue;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Duration, Instant};
 
-use crate::client::admin_api::AdminClient;
-use crate::client::http::RequestError;
-use crate::client::session::Session;
-use crate::client::topology::discover;
-use crate::commands::cluster::status::ClusterReport;
+use self::proxy::ClusterProxy;
+use crate::client::{online_with_all, online_with_partitions};
 use crate::commands::module::dry_run;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::local_node::runtime::driver;
 use crate::options::GlobalArgs;
-use crate::payload::UserPayload;
-use crate::payload::by_name::CallKind;
+use crate::services::Services;
 use crate::terminal::output::print;
 use crate::terminal::signals::Signals;
 
 /// Longest body of a request: a module.
 const BODY_BYTES_MAX: usize = 64 << 20;
-/// Time for a node to answer. Activating a module can take this long.
-const NODE_TIME_MAX: Duration = Duration::from_secs(60);
-/// Time for the status of all nodes. Meanwhile the page shows the previous one.
-const STATUS_TIME_MAX: Duration = Duration::from_secs(5);
+/// Names the cluster that a request is for, so that each tab can show another one.
+const CLUSTER_HEADER: &str = "quorate-cluster";
 
 /// `quorate dev` uses this port, too.
 const DEFAULT_PORT: u16 = 7451;
@@ -61,10 +51,24 @@ pub(crate) struct ConsoleArgs {
     /// Port of the page; if the default port is in use, a free one
     #[arg(long, default_value_t = DEFAULT_PORT)]
     port: u16,
+    /// Offer all clusters of the file of services in a menu
+    #[arg(long)]
+    all_services: bool,
 }
 
-pub(crate) async fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
+pub(crate) fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
+    if !args.all_services {
+        return online_with_partitions(serve(args.port, options.clusters()?), options);
+    }
+    let mut clusters = Services::read(options)?.clusters(options);
+    // The page opens with the first cluster, which must be the one that the user has chosen.
+    let chosen: Vec<_> = options.clusters()?.iter().map(GlobalArgs::place).collect();
+    clusters.sort_by_key(|cluster| !chosen.contains(&cluster.place()));
+    online_with_all(serve(args.port, clusters), options)
+}
+
+async fn serve(port: u16, clusters: Vec<GlobalArgs>) -> Result {
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let cannot_listen = |error| {
         CliError::new(Exit::REFUSED, Slug::CannotListen, format!("listen on {address}: {error}"))
             .hint("choose another port with --port")
@@ -74,7 +78,8 @@ pub(crate) async fn run(args: &ConsoleArgs, options: &GlobalArgs) -> Result {
     let secret = hex::encode(driver()?.random::<16>());
     print(&format!("console http://{address}/?key={secret}"))?;
     let mut signals = Signals::new()?;
-    let console = Console { options, port: address.port(), secret, members: RefCell::default() };
+    let clusters = clusters.into_iter().map(ClusterProxy::new).collect();
+    let console = Console { port: address.port(), secret, clusters };
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -98,18 +103,17 @@ async fn listen(address: SocketAddr, default_port: u16) -> std::io::Result<TcpLi
     }
 }
 
-struct Console<'a> {
-    options: &'a GlobalArgs,
+struct Console {
     port: u16,
     secret: String,
-    /// The members, as of the last time that the page asked for them.
-    members: RefCell<Vec<Member>>,
+    /// Never empty.
+    clusters: Vec<ClusterProxy>,
 }
 
 /// The status, content type and body of a response.
 type Answer = (StatusCode, &'static str, Bytes);
 
-impl Console<'_> {
+impl Console {
     async fn serve(&self, stream: TcpStream) {
         let service = service_fn(async |request| {
             let (status, content_type, body) = self.answer(request).await.unwrap_or_else(|error| {
@@ -143,71 +147,29 @@ impl Console<'_> {
             return Err(CliError::new(Exit::REFUSED, Slug::NotAllowed, text));
         }
         let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-        let method = request.method().clone();
+        let (method, cluster) = (request.method().clone(), self.cluster(request.headers()));
         let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await;
         let body = body.map_err(|error| CliError::input(error.to_string()))?.to_bytes();
-        if let Some(path) = path.strip_prefix("/nodes/") {
-            return self.ask_node(path, method, body).await;
-        }
-        let answer = match &*path {
-            "/status" => self.status().await?,
-            "/dry-run-problem" => dry_run_problem(&body)?,
-            "/command" => self.call(&body, CallKind::Command).await?,
-            "/query" => self.call(&body, CallKind::Query).await?,
-            _ => return Err(CliError::input(format!("there is no {path}"))),
-        };
-        Ok((StatusCode::OK, "application/json", answer.to_string().into()))
-    }
-
-    /// Returns the report of `quorate cluster status`.
-    async fn status(&self) -> Result<serde_json::Value> {
-        let deadline = Instant::now() + self.options.timeout.min(STATUS_TIME_MAX);
-        let report = ClusterReport::ask(self.options, deadline).await?;
-        self.members.replace(report.addresses());
-        let mut status = json!(report);
-        if let Some(place) = self.options.place() {
-            status["service"] = place.to_string().into();
-        }
-        Ok(status)
-    }
-
-    /// Passes a request on to the admin API of a node. `path` begins with its id.
-    async fn ask_node(&self, path: &str, method: Method, body: Bytes) -> Result<Answer> {
-        let (node, path) = path.split_at(path.find('/').unwrap_or(path.len()));
-        let admin = self
-            .members
-            .borrow()
-            .iter()
-            .find_map(|member| (member.node.to_string() == node).then(|| member.admin.clone()));
-        let admin = admin.ok_or_else(|| CliError::input(format!("there is no node {node}")))?;
-        let client = AdminClient::new(&admin, Instant::now() + NODE_TIME_MAX);
-        match client.request(method, path, body).await {
-            Ok(body) if path == "/metrics" => Ok((StatusCode::OK, "text/plain", body)),
-            Ok(body) => Ok((StatusCode::OK, "application/json", body)),
-            Err(RequestError::Refused(status, error)) => {
-                let body = serde_json::to_vec(&ApiError { error }).expect("texts become JSON");
-                Ok((status, "application/json", body.into()))
+        match &*path {
+            "/clusters" => {
+                let names: Vec<_> = self.clusters.iter().map(ClusterProxy::name).collect();
+                Ok(json_answer(&json!(names)))
             }
-            Err(error) => Err(CliError::new(
-                Exit::UNREACHABLE,
-                Slug::Unreachable,
-                format!("node {node} does not answer at {admin}: {error}"),
-            )),
+            "/dry-run-problem" => Ok(json_answer(&dry_run_problem(&body)?)),
+            _ => cluster?.answer(&path, method, body).await,
         }
     }
 
-    /// Sends a command or query in a session of its own. The body is its JSON.
-    async fn call(&self, body: &[u8], kind: CallKind) -> Result<serde_json::Value> {
-        let deadline = Instant::now() + self.options.timeout;
-        let json: Box<RawValue> = serde_json::from_slice(body)
-            .map_err(|error| CliError::input(format!("this is not JSON: {error}")))?;
-        let topology = discover(self.options, deadline).await?;
-        let session = Session::open(self.options, &topology, deadline, |builder| builder).await?;
-        let payload = UserPayload::Json(json);
-        let payload = session.converter.to_bytes(kind.payload_kind(), payload, deadline).await?;
-        let (index, answer) = session.run(kind, payload, true, deadline).await?;
-        Ok(json!({ "index": index.to_string(), "answer": answer.text() }))
+    /// Returns the cluster that a request names, or the first one if it names none.
+    fn cluster(&self, headers: &HeaderMap) -> Result<&ClusterProxy> {
+        let Some(name) = headers.get(CLUSTER_HEADER) else { return Ok(&self.clusters[0]) };
+        let found = self.clusters.iter().find(|cluster| *name == cluster.name());
+        found.ok_or_else(|| CliError::input(format!("this console has no cluster {name:?}")))
     }
+}
+
+fn json_answer(value: &serde_json::Value) -> Answer {
+    (StatusCode::OK, "application/json", value.to_string().into())
 }
 
 /// Returns the error of `quorate module deploy --dry-run` for this report, or null.

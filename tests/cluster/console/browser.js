@@ -308,6 +308,40 @@ async function incident(page) {
   await picture(page, "no-contact");
 }
 
+async function services(page) {
+  const { open, press, see, verdict } = helpers(page);
+  const menu = page.getByRole("combobox", { name: "Service" });
+  const get = async (service) => {
+    await page.getByLabel("query", { exact: true }).selectOption("get");
+    await page.getByRole("textbox", { name: /^key / }).fill("a");
+    await press("Send");
+    await see(`quorate --service ${service} query`);
+    assert.equal(await menu.inputValue(), service);
+    return page.locator("pre").first().textContent();
+  };
+  await cluster("quorate", "call", "set", "key=a", "value=ordered");
+  await verdict("3 of 3 voters");
+  await menu.waitFor();
+  assert.deepEqual(await menu.getByRole("option").allTextContents(), ["orders", "billing", "locked"]);
+  await picture(page, "services");
+  await open("Call");
+  assert.match(await get("orders"), /ordered/);
+
+  await menu.selectOption("billing");
+  await verdict("1 of 1 voter");
+  assert.doesNotMatch(await get("billing"), /ordered/);
+  await page.goBack();
+  await verdict("3 of 3 voters");
+  assert.match(await get("orders"), /ordered/);
+
+  await menu.selectOption("locked");
+  await verdict(/The health is unknown.*no-such-identity/);
+  await page.goto(`${address}&cluster=nobody`);
+  await verdict(/The health is unknown.*no cluster "nobody"/);
+  await menu.selectOption("orders");
+  await verdict("3 of 3 voters");
+}
+
 (async () => {
   const places = process.env.PATH.split(path.delimiter).map((directory) => path.join(directory, "chromium"));
   const browser = await chromium.launch({ executablePath: places.find(fs.existsSync) });
@@ -324,7 +358,7 @@ async function incident(page) {
       if (!isOwn) problems.push(`request to ${request.url()}`);
     });
     await page.goto(address);
-    await { pages, clients, incident }[process.argv[2]](page).catch(async (error) => {
+    await { pages, clients, incident, services }[process.argv[2]](page).catch(async (error) => {
       console.error(problems, await page.locator("body").innerText());
       throw error;
     });

@@ -19,6 +19,7 @@ const FILES: &[(&str, &str)] = embed![
     "form.js",
     "format.js",
     "main.js",
+    "menu.js",
     "metrics.js",
     "pages/call.js",
     "pages/clients.js",
