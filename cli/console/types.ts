@@ -10,6 +10,7 @@ export interface Report {
   "service-flags"?: string;
   leader?: string;
   problems: string[];
+  "service-problems": string[] | null;
   notes: string[];
   backup: { ok: boolean; lines: string[]; archives: unknown[] };
   nodes: ((Status | { "node-id": string; client: string; error: string }) & { problems: string[] })[];

@@ -21,13 +21,17 @@ export function verdictOf({ report, leader, failure, checkedAt }) {
     const lines = [failure ?? "the check takes longer than usual"];
     return { tone: "unknown", title: "The health is unknown", summary, lines };
   }
-  const lines = [...report.problems, ...report.notes];
+  const serviceProblems = report["service-problems"] ?? [];
+  const lines = [...report.problems, ...serviceProblems, ...report.notes];
   if (!leader) {
     const summary = "No leader answers the console. Without a leader, commands and queries fail.";
     return { tone: "bad", title: "The cluster is unhealthy: no leader", summary, lines };
   }
   const summary = reserve(leader, report.healthy);
   if (!report.healthy) return { tone: "warning", title: "The cluster is unhealthy", summary, lines };
+  if (serviceProblems.length > 0) {
+    return { tone: "warning", title: "The service has a problem", summary, lines };
+  }
   return { tone: "good", title: "The cluster is healthy", summary, lines };
 }
 

@@ -9,8 +9,8 @@ use quorate_admin_api::{
     AccessInfo, AccessRequest, ActivatedModuleInfo, ActivationOptions, ArchiveInfo, BackupReport,
     CheckReport, ClosedSession, Collections, ConversionRequest, ConversionResponse, DataAt, Done,
     Drain, DryRunReport, Entries, EntrySelection, Formed, HashAt, Invitation, LimitChanges,
-    LimitsInfo, MemberStatus, Mode, ModuleLines, ModuleOverview, NewMember, OpenSeat, SessionInfo,
-    SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
+    LimitsInfo, MemberStatus, Mode, ModuleLines, ModuleOverview, NewMember, OpenSeat, ServiceInfo,
+    SessionInfo, SessionPage, SnapshotInfo, Status, UploadedModuleInfo,
 };
 use quorate_backup::ClusterId;
 use quorate_protocol::SessionId;
@@ -99,6 +99,10 @@ impl AdminClient {
 
     pub(crate) async fn change_access(&self, request: &AccessRequest) -> Result<AccessInfo> {
         self.post("/v1/access", request).await
+    }
+
+    pub(crate) async fn service(&self) -> Result<ServiceInfo> {
+        self.get("/v1/service").await
     }
 
     pub(crate) async fn limits(&self) -> Result<LimitsInfo> {

@@ -1,32 +1,43 @@
-//! Reads and sets the place that a cluster has stored, for deployments.
+//! Reads and sets the place that a cluster has stored.
 
 use std::time::{Duration, SystemTime};
 
-use quorate_admin_api::EntrySelection;
-use quorate_gateway::place::StoredPlace;
+use quorate_admin_api::{EntrySelection, PlaceInfo, ServiceInfo};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::admin_api::AdminClient;
 use super::keyed::{KeyedConnection, KeyedOutcome, digest};
-use super::leader::{UnconfirmedPolicy, ask_leader};
+use super::leader::{LeaderClient, UnconfirmedPolicy, ask_leader};
 use super::partitions::wrong_place;
 use crate::error::{Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
 use crate::services::Place;
 
-/// The name of the reserved command, and of the collection with the place.
+/// The name of the reserved command.
 const PLACE: &str = "quorate.place";
 /// The library keeps this collection until the data depends on the number of partitions.
 const UNUSED: &str = "quorate.unused";
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// Returns the stored place. Works with any module, and with none.
-pub(crate) async fn stored_place(cluster: &GlobalArgs) -> Result<Option<Place>> {
-    let stored = first_value(PLACE, cluster).await?;
-    let stored = stored.and_then(|json| serde_json::from_str(&json).ok());
-    Ok(stored.map(|StoredPlace { service, partition, count }| Place { service, partition, count }))
+/// Returns the stored place and the stuck pairs. Works with any module, and with none.
+pub(crate) async fn service_info(mut leader: LeaderClient<'_>) -> Result<ServiceInfo> {
+    let get = async |admin: AdminClient| admin.service().await;
+    match leader.request(UnconfirmedPolicy::Retry, get).await {
+        // Such a release has no services.
+        Err(error) if error.slug() == Slug::NodeTooOld => Ok(ServiceInfo::default()),
+        info => info,
+    }
+}
+
+/// Fails if a cluster has stored another place than the file of services gives it.
+pub(crate) fn check_stored(listed: &Place, stored: &PlaceInfo) -> Result<(), String> {
+    let PlaceInfo { service, partition, count } = stored;
+    if (service, partition, count) == (&listed.service, &listed.partition, &listed.count) {
+        return Ok(());
+    }
+    Err(format!("the cluster is partition {partition} of {count} of {service}"))
 }
 
 /// Returns true if a cluster without a place can still become one of several partitions.
@@ -34,11 +45,6 @@ pub(crate) async fn is_unused(cluster: &GlobalArgs) -> Result<bool> {
     let get = async |admin: AdminClient| admin.collections(false).await;
     Ok(first_value(UNUSED, cluster).await?.is_some()
         || ask_leader(cluster, UnconfirmedPolicy::Retry, get).await?.data.collections.is_empty())
-}
-
-/// Returns true if messages are stored, whatever module is active.
-pub(crate) async fn has_waiting_messages(cluster: &GlobalArgs) -> Result<bool> {
-    Ok(first_value("quorate.queue", cluster).await?.is_some())
 }
 
 async fn first_value(collection: &str, cluster: &GlobalArgs) -> Result<Option<String>> {

@@ -1,7 +1,7 @@
 //! `quorate relay`: carries the messages between the services of a file.
 
 pub(crate) mod carrier;
-pub(crate) mod status;
+mod status;
 
 use std::net::SocketAddr;
 

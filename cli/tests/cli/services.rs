@@ -57,6 +57,14 @@ fn each_name_reaches_its_cluster_with_its_identity() {
     let list = succeed(&mut quorate(home, "service list"));
     assert_eq!(list.matches("healthy").count(), 2, "{list}");
 
+    for role in ["viewer", "backup"] {
+        let add = format!("--service secure access add {role} --{role} --ca data/keys");
+        succeed(&mut quorate(home, &add));
+        fs::write(&file, text.replace("keys/admin", &format!("keys/{role}"))).unwrap();
+        succeed(&mut quorate(home, "service list"));
+        fs::write(&file, &text).unwrap();
+    }
+
     let absent = format!("[services.absent]\nendpoints = ['tcp://127.0.0.1:{}']\n", free_ports());
     fs::write(&file, text + &absent).unwrap();
     let output = quorate(home, "service list -o json").output().unwrap();
@@ -77,4 +85,7 @@ fn two_addresses_of_one_cluster_are_not_two_partitions() {
     let (code, error) = failure(&mut quorate(directory.path(), "--service bank module list"));
     assert!(code == Some(2) && error.contains("--partition N"), "{error}");
     succeed(&mut quorate(directory.path(), "--service bank --partition 2 module list"));
+    let status =
+        succeed(&mut quorate(directory.path(), "--service bank --partition 2 cluster status"));
+    assert!(status.contains("the cluster has no place yet"), "{status}");
 }

@@ -24,6 +24,9 @@ pub const WRONG_PLACE: &str = "wrong-place: ";
 pub const PLACE_KEY: &[u8] = b"quorate.place\0";
 /// The query that a node answers itself, with a [`Description`].
 pub const DESCRIBE_QUERY: &[u8] = br#"{"quorate.describe":null}"#;
+/// The problem of a cluster in which a rollback has left messages behind.
+pub const STRANDED: &str =
+    "messages wait, but the active module has no outbox: deploy the one that sent them";
 
 const PARTITIONS_MAX: u32 = 64;
 /// The collection in which the library keeps the waiting messages.
@@ -143,13 +146,22 @@ impl Description {
 }
 
 fn has_waiting_messages(state: &dyn StateView) -> Result<bool, Fault> {
-    let [start, end] = [0, 1].map(|last| [&[MODULE_DATA], QUEUE, &[last]].concat());
     let mut is_found = false;
-    state.scan(&start, Some(&end), Order::Ascending, &mut |_, _| {
+    scan_collection(state, QUEUE, |_| {
         is_found = true;
         Visit::Stop
     })?;
     Ok(is_found)
+}
+
+/// Visits the values of a collection of the library. Blocks.
+pub fn scan_collection(
+    state: &dyn StateView,
+    name: &[u8],
+    mut visit: impl FnMut(&[u8]) -> Visit,
+) -> Result<(), Fault> {
+    let [start, end] = [0, 1].map(|last| [&[MODULE_DATA], name, &[last]].concat());
+    state.scan(&start, Some(&end), Order::Ascending, &mut |_, value| visit(value))
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod modules;
 mod payloads;
 mod request;
 mod server;
+mod service;
 mod sessions;
 mod snapshots;
 mod state;
@@ -57,6 +58,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
     let hashes = hash_router(Arc::clone(&state.apply_status), state.driver.clone());
     Router::new()
         .route("/v1/status", get(status::status))
+        .route("/v1/service", get(service::show))
         .route("/v1/payloads/convert", post(payloads::convert))
         .route("/v1/sessions", get(sessions::list))
         .route("/v1/sessions/{id}", get(sessions::show))
@@ -94,7 +96,7 @@ pub(crate) fn router(state: Arc<AdminState>) -> Router {
             let hint = "the paths are /metrics, /livez, /readyz, /v1/status, /v1/hash, /v1/payloads/convert, \
                         /v1/sessions, /v1/sessions/ID, /v1/sessions/ID/close, /v1/access, /v1/limits, \
                         /v1/members, /v1/members/ID/remove, /v1/members/ID/lead, /v1/drain, \
-                        /v1/seats/SEAT/open, /v1/form, \
+                        /v1/seats/SEAT/open, /v1/form, /v1/service, \
                         /v1/modules, /v1/modules/dry-run, /v1/modules/log, /v1/data, /v1/data/entries, \
                         /v1/modules/HASH/check, /v1/modules/HASH/activate, \
                         /v1/modules/HASH/schema, /v1/snapshots, /v1/snapshots/ID, \

@@ -1,6 +1,7 @@
 //! `quorate cluster status`: shows the status of every node, and judges the cluster.
 
 mod backup;
+mod service;
 
 use std::time::Duration;
 
@@ -27,14 +28,14 @@ that does not answer or still copies the data, or nodes of different clusters. A
 that the node has lost contact.
 
 The last lines say which times the backup can restore, and when that was verified. They do not
-change the exit code.
+change the exit code. Nor do stuck messages, for which `quorate service list` fails.
 
 Examples:
   quorate cluster status
   quorate cluster status -o json";
 
-/// Time for the leader to list the members.
-const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for each answer of the leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The verdict on a cluster. The console shows it, too.
 #[derive(Debug, Serialize)]
@@ -45,6 +46,9 @@ pub(crate) struct ClusterReport {
     leader: Option<String>,
     /// The problems of the whole cluster, and then those of each node.
     problems: Vec<String>,
+    /// Stuck messages, and a wrong place. They do not make the cluster unhealthy, because scripts wait for its health
+    /// before they restart a node. Null if the leader could not be asked.
+    service_problems: Option<Vec<String>>,
     /// Settings of operators, changes under way and warnings. They do not make the cluster unhealthy.
     notes: Vec<String>,
     nodes: Vec<NodeReport>,
@@ -102,17 +106,22 @@ impl ClusterReport {
         else {
             return Ok(Self::new(survey, Ok(Vec::new())));
         };
-        let deadline = Instant::now() + MEMBERS_TIMEOUT;
-        let mut leader = LeaderClient::new(options, deadline).at(leader.admin.clone());
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let mut client = LeaderClient::new(options, deadline).at(leader.admin.clone());
         let get = async |admin: AdminClient| admin.members().await;
-        let members = match leader.request(UnconfirmedPolicy::Retry, get).await {
+        let members = client.request(UnconfirmedPolicy::Retry, get).await;
+        let service_problems = match &members {
+            Ok(_) => Some(Box::pin(service::problems(options, &leader.admin)).await),
+            Err(_) => None,
+        };
+        let members = match members {
             // Nodes of 0.1.2 do not list the members for the role `backup`.
             Err(error) if matches!(error.slug(), Slug::NodeTooOld | Slug::NotAllowed) => {
                 Ok(Vec::new())
             }
             members => members,
         };
-        Ok(Self::new(survey, members.map_err(|error| error.message())))
+        Ok(Self { service_problems, ..Self::new(survey, members.map_err(|error| error.message())) })
     }
 
     /// `members` is the answer of the leader. Only the leader notices a node that runs, but takes no part
@@ -148,7 +157,8 @@ impl ClusterReport {
         problems.extend(nodes.iter().flat_map(|node| node.problems.clone()));
         let unsurveyed = members.iter().filter(|it| nodes.iter().all(|n| n.member.node.0 != it.id));
         problems.extend(unsurveyed.filter_map(|member| missing_member(member, &members)));
-        Self { healthy: problems.is_empty(), leader, problems, notes, nodes, members, backup }
+        let (healthy, service_problems) = (problems.is_empty(), None);
+        Self { healthy, leader, problems, service_problems, notes, nodes, members, backup }
     }
 
     /// Returns the addresses of the nodes.
@@ -156,9 +166,9 @@ impl ClusterReport {
         self.nodes.iter().map(|node| node.member.clone()).collect()
     }
 
-    /// Returns no problem if the cluster is healthy.
-    pub(crate) fn problems(&self) -> &[String] {
-        &self.problems
+    /// Returns the problems of the cluster, and those of its service.
+    pub(crate) fn all_problems(&self) -> Vec<String> {
+        self.problems.iter().chain(self.service_problems.iter().flatten()).cloned().collect()
     }
 
     /// Returns the status of the node that has applied the most, if any node has answered.
@@ -202,7 +212,8 @@ impl ClusterReport {
             row.push(addresses([&member.client, info.map_or("?", |it| &it.raft), &member.admin]));
             row
         });
-        let notes = self.notes.iter().chain(&self.backup.lines);
+        let notes =
+            self.service_problems.iter().flatten().chain(&self.notes).chain(&self.backup.lines);
         notes.fold(format_table(&header, rows), |text, note| text + "\n" + note)
     }
 }

@@ -11,14 +11,14 @@ use quorate_client::{
     CallError, CallRejection, Client, ConnectError, CurveTransport, NotAppliedReason,
 };
 use quorate_core::module::Trap;
-use quorate_gateway::place::{DESCRIBE_QUERY, Description};
+use quorate_gateway::place::{DESCRIBE_QUERY, Description, STRANDED};
 use quorate_guest::__private::protocol::{OutboxStatus, Query, Receipt};
 use quorate_guest::__private::relay::{Courier, Outcome, PairId, Request, Step, to_check};
 use quorate_guest::Place;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::status::{Outboxes, STRANDED};
+use super::status::Outboxes;
 use crate::client::identity;
 use crate::error::{CliError, Result};
 use crate::options::GlobalArgs;

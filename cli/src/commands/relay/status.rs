@@ -1,66 +1,13 @@
-//! The pairs of senders, as metrics and as the problems of `quorate service list`.
+//! The pairs of senders, as metrics.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_guest::__private::protocol::{OutboxStatus, Pair, UNROUTED};
+use quorate_guest::__private::protocol::{OutboxStatus, Pair};
 use quorate_guest::Place;
-use tokio::time::{Instant, timeout_at};
-
-use crate::client::identity;
-use crate::client::place::has_waiting_messages;
-use crate::client::topology::discover;
-use crate::error::{CliError, Result};
-use crate::exit_code::Exit;
-use crate::options::GlobalArgs;
-use crate::payload::by_name::active_schema;
-use crate::terminal::escape::one_line;
-
-/// A pair is stuck if a message has waited for longer, as when no relay runs.
-const WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// A rollback can leave messages behind.
-pub(super) const STRANDED: &str =
-    "messages wait, but the active module has no outbox: deploy the one that sent them";
 
 /// The last answer of each sender. `None` if it gave none.
 pub(super) type Outboxes = BTreeMap<Place, Option<OutboxStatus>>;
-
-/// Asks a cluster for its pairs, and describes those that are stuck.
-pub(crate) async fn stuck_pairs(options: &GlobalArgs, deadline: Instant) -> Result<Vec<String>> {
-    let topology = discover(options, deadline).await?;
-    match active_schema(&topology, deadline).await {
-        Ok(schema) if schema.document()["outboxes"].is_object() => {}
-        Err(error) if error.exit() == Exit::UNREACHABLE => return Err(error),
-        _ if has_waiting_messages(options).await? => return Ok(vec![STRANDED.to_owned()]),
-        _ => return Ok(Vec::new()),
-    }
-    // A stale query needs no session, which the module might refuse. The leader is asked first.
-    let client = identity::client(topology.session_endpoints(options.endpoints()));
-    let query = client.query_stale_bytes(br#"{"quorate.outbox":null}"#.to_vec());
-    let failed = |why: String| CliError::host(format!("cannot read the outboxes: {why}"));
-    let answer = timeout_at(deadline, query).await.map_err(|error| failed(error.to_string()))?;
-    let answer = answer.map_err(|error| failed(error.to_string()))?.answer;
-    let status: OutboxStatus =
-        serde_json::from_slice(&answer).map_err(|error| failed(error.to_string()))?;
-    Ok(status.pairs.iter().filter_map(problem).collect())
-}
-
-fn problem(pair: &Pair) -> Option<String> {
-    let Pair { service, partition, waiting, stopped, .. } = pair;
-    let to =
-        if *partition == UNROUTED { service.clone() } else { format!("{service} {partition}") };
-    let age = age(pair);
-    let text = match stopped {
-        Some(why) => format!("the messages to {to} have stopped, and {waiting} wait: {why}"),
-        None if age > WAIT_MAX => format!(
-            "the messages to {to} have waited for {} s: check the relay and the receiver",
-            age.as_secs()
-        ),
-        None => return None,
-    };
-    Some(one_line(&text))
-}
 
 /// Returns the time for which the oldest message has waited.
 fn age(pair: &Pair) -> Duration {
@@ -103,17 +50,6 @@ mod tests {
 
     fn pair() -> Pair {
         Pair { service: "billing".to_owned(), partition: 2, ..Pair::default() }
-    }
-
-    #[test]
-    fn pair_is_stuck_if_it_has_stopped_or_a_message_is_old() {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros() as u64;
-        assert_eq!(problem(&pair()), None);
-        assert_eq!(problem(&Pair { waiting: 1, since: now, ..pair() }), None);
-        let old = problem(&Pair { waiting: 1, since: 1, ..pair() }).unwrap();
-        assert!(old.starts_with("the messages to billing 2 have waited"), "{old}");
-        let stopped = problem(&Pair { stopped: Some("a trap".to_owned()), ..pair() }).unwrap();
-        assert_eq!(stopped, "the messages to billing 2 have stopped, and 0 wait: a trap");
     }
 
     #[test]

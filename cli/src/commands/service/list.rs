@@ -5,9 +5,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::client::identity;
-use crate::client::place::stored_place;
 use crate::commands::cluster::status::ClusterReport;
-use crate::commands::relay::status::stuck_pairs;
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
@@ -89,20 +87,6 @@ fn mark_shared_clusters(rows: &mut [ClusterRow]) {
     }
 }
 
-/// Describes how the stored place of a cluster differs from its entry in the file.
-fn misplacement(listed: &Place, stored: Option<Place>) -> Option<String> {
-    match stored {
-        Some(stored) if stored != *listed => {
-            let Place { service, partition, count } = stored;
-            Some(format!("the cluster is partition {partition} of {count} of {service}"))
-        }
-        None if listed.count > 1 => {
-            Some("it has no place yet: deploy to the whole service".to_owned())
-        }
-        _ => None,
-    }
-}
-
 impl ClusterRow {
     async fn ask(place: Place, partition: &Partition, options: GlobalArgs, until: Instant) -> Self {
         let report = async {
@@ -113,23 +97,13 @@ impl ClusterRow {
             identity::scope(&options, Box::pin(ask))?.await
         };
         let report: Result<ClusterReport> = report.await;
-        let is_healthy = report.as_ref().is_ok_and(|report| report.problems().is_empty());
-        let pairs = Box::pin(async {
-            let misplaced = misplacement(&place, stored_place(&options).await?);
-            Ok(misplaced.into_iter().chain(stuck_pairs(&options, until).await?).collect())
-        });
-        let pairs = async { identity::scope(&options, pairs)?.await };
-        let pairs: Result<Vec<String>> = if is_healthy { pairs.await } else { Ok(Vec::new()) };
         let status = report.as_ref().ok().and_then(ClusterReport::newest_status);
-        let (health, problems) = match &report {
-            Ok(_) if is_healthy => match pairs {
-                Ok(stuck) if stuck.is_empty() => (Health::Healthy, stuck),
-                Ok(stuck) => (Health::Unhealthy, stuck),
-                Err(error) => (Health::Unknown, vec![error.message()]),
-            },
-            Ok(report) if status.is_some() => (Health::Unhealthy, report.problems().to_vec()),
-            Ok(report) => (Health::Unknown, report.problems().to_vec()),
-            Err(error) => (Health::Unknown, vec![error.message()]),
+        let problems =
+            report.as_ref().map_or_else(|error| vec![error.message()], ClusterReport::all_problems);
+        let health = match status {
+            Some(_) if problems.is_empty() => Health::Healthy,
+            Some(_) => Health::Unhealthy,
+            None => Health::Unknown,
         };
         let module = status.and_then(|status| status.module.as_ref());
         Self {

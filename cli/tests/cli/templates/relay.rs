@@ -275,6 +275,8 @@ async fn pairs_of_a_restored_partition_stop_and_say_why() {
         bank.wait_for_list(5, &format!("the messages to self {receiver} have stopped")).await;
     }
     bank.wait_for_list(5, "restored").await;
+    let status = succeed(&mut bank.clusters[0].quorate_command(&["cluster", "status"]));
+    assert!(status.contains("the receiver was restored from an older backup"), "{status}");
 
     let client = bank.client().await;
     transfer(&client, &first, &restored, 10).await;
@@ -354,6 +356,10 @@ async fn secure_partitions_need_the_relay_and_show_messages_that_a_rollback_stra
 
     run("--partition 1 module rollback --break-clients --force");
     bank.wait_for_list(5, "the active module has no outbox").await;
+    let sender = &bank.clusters[0];
+    let via = ["--via", &sender.admin_address(sender.ids()[0]).to_string(), "cluster", "status"];
+    let status = succeed(&mut sender.quorate_command(&via));
+    assert!(status.contains("the active module has no outbox"), "{status}");
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let relay = bank.command(&format!("relay --services relay.toml --listen {address}"));
     let (_relay, lines) = Process::with_log(relay);

@@ -141,7 +141,7 @@ fn reads_all_data(request: &Request) -> bool {
 }
 
 fn is_for_backup(request: &Request) -> bool {
-    let paths = ["/v1/status", "/v1/log", "/v1/snapshots", super::backup::PATH];
+    let paths = ["/v1/status", "/v1/service", "/v1/log", "/v1/snapshots", super::backup::PATH];
     paths.iter().any(|path| is_below(request, path))
         || (["/v1/members", super::tunnel::PATH].contains(&request.uri().path())
             && !is_change(request))

@@ -9,13 +9,14 @@ use futures::future::try_join_all;
 use quorate_admin_api::Mode;
 use quorate_core::stored_modules::hash_of;
 use quorate_schema::Schema;
+use tokio::time::Instant;
 
 use super::{ModuleDeployArgs, active_before, dry_run};
 use crate::client::admin_api::AdminClient;
 use crate::client::deployment::{DeployOutput, Deployment};
-use crate::client::leader::{UnconfirmedPolicy, ask_leader};
+use crate::client::leader::{LeaderClient, UnconfirmedPolicy, ask_leader};
 use crate::client::partitions::{on_cluster, print_partitions, wrong_place};
-use crate::client::place::{is_unused, set_place, stored_place};
+use crate::client::place::{check_stored, is_unused, service_info, set_place};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::{Format, GlobalArgs};
@@ -36,12 +37,9 @@ pub(super) async fn check_place(
         let text = "the module has no key, message or outbox, so it cannot be a partition";
         return Err(CliError::input(text).hint("docs/build/messages.md shows how to name a key"));
     }
-    match stored_place(cluster).await? {
-        Some(stored) if stored != place => {
-            let Place { service, partition, count } = stored;
-            let text = format!("the cluster is partition {partition} of {count} of {service}");
-            return Err(wrong_place(text));
-        }
+    let leader = LeaderClient::new(cluster, Instant::now() + cluster.timeout);
+    match service_info(leader).await?.place {
+        Some(stored) => check_stored(&place, &stored).map_err(wrong_place)?,
         None if place.count > 1 && !is_unused(cluster).await? => {
             let get = async |admin: AdminClient| admin.modules().await;
             let active = ask_leader(cluster, UnconfirmedPolicy::Retry, get).await?.active;
@@ -52,7 +50,7 @@ pub(super) async fn check_place(
                 ));
             }
         }
-        _ => {}
+        None => {}
     }
     Ok((place.count > 1 || schema.is_some_and(|schema| schema.has_messages())).then_some(place))
 }
