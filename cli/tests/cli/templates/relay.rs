@@ -92,7 +92,7 @@ impl Bank {
         let custom_section = [0, 3, 1, b'v', version];
         let file = self.directory.path().join("bank.wasm");
         fs::write(file, [&self.module[..], &custom_section].concat()).unwrap();
-        self.command("--service bank module deploy bank.wasm --timeout 10m")
+        self.command("--service bank module deploy bank.wasm --timeout 10m --wait 10m")
     }
 
     /// Returns the number of different modules that are active.
