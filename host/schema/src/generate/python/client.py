@@ -77,6 +77,8 @@ class _Client:
         return self._with(self._only().fork(capabilities or {}))
 
     def _partition(self, number: int) -> Self:
+        if len(self._links) == 1 and self._links[0].place not in ("", "1 of 1"):
+            raise ValueError("this client has only one partition: use that of the whole service")
         if not 1 <= number <= len(self._links):
             raise ValueError(f"the client has partitions 1 to {len(self._links)}, not {number}")
         if not self._links[0].place:

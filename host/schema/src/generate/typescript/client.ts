@@ -179,19 +179,29 @@ export class Quorate<C, N> {
 
   /** Returns a client for one partition, with the connections of this client. */
   protected $partition<T extends object>(Class: new (urls: string[]) => T, number: number): T {
-    const client = this.$clients[number - 1];
+    const client = this.$all()[number - 1];
     if (client?.link.place === "") throw new RangeError("create the client with `{ partitions }`");
     if (client !== undefined) return Object.assign(new Class([]), { $clients: [client] });
     throw new RangeError(`the client has partitions 1 to ${this.$clients.length}, not ${number}`);
   }
 
   protected $partitions<T extends object>(Class: new (urls: string[]) => T): T[] {
-    return this.$clients.map((_, at) => this.$partition(Class, at + 1));
+    return this.$all().map((_, at) => this.$partition(Class, at + 1));
   }
 
   protected $numberOf(key: string | number | bigint): number {
     const exact = typeof key === "number" ? encode(key, "integer", "no") : key;
-    return partitionOfKey(exact, this.$clients.length);
+    if (!["string", "number", "bigint"].includes(typeof exact)) {
+      throw new TypeError("a key is a string or an integer");
+    }
+    return partitionOfKey(exact, this.$all().length);
+  }
+
+  /** The result of `partition` has no other partitions, so it must not pass for the whole service. */
+  private $all(): readonly PartitionClient[] {
+    const isWhole = this.$clients.length > 1 || ["", "1 of 1"].includes(this.$only().link.place);
+    if (isWhole) return this.$clients;
+    throw new RangeError("this client has only one partition: use that of the whole service");
   }
 
   private $only(): PartitionClient {

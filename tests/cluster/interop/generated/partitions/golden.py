@@ -21,8 +21,8 @@ def failure(call: Callable[[], object]) -> str:
         call()
     except QuorateError as error:
         return error.type
-    except ValueError:
-        return "ValueError"
+    except (TypeError, ValueError) as error:
+        return type(error).__name__
     return "none"
 
 
@@ -47,5 +47,7 @@ assert failure(lambda: keys.partition(0)) == "ValueError"
 assert failure(lambda: Keys(partitions=urls(65))) == "ValueError"
 assert failure(lambda: Keys(partitions=url)) == "ValueError"
 assert [it.reset() for it in Keys(partitions=urls(2)).partitions()] == ["p1: 1 of 2", "p2: 2 of 2"]
-assert failure(Keys(url).partitions) == "ValueError"
+assert failure(Keys(url).partitions) == failure(keys.partition(2).partitions) == "ValueError"
+assert failure(lambda: keys.partition(2).partition_of("a")) == "ValueError"
+assert failure(lambda: keys.partition_of(json.loads("1.5"))) == "TypeError"
 assert Keys(f"{url}/alone").reset() == "alone: "

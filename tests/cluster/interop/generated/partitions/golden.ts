@@ -35,6 +35,9 @@ async function main(): Promise<void> {
   await rejects((async () => client(65))(), { name: "RangeError" });
   const all = client(2).partitions();
   deepStrictEqual(await Promise.all(all.map((it) => it.reset())), ["p1: 1 of 2", "p2: 2 of 2"]);
+  await rejects((async () => keys.partitionOf(new Date() as never))(), { name: "TypeError" });
+  await rejects((async () => keys.partition(2).partitionOf("a"))(), { name: "RangeError" });
+  await rejects((async () => keys.partition(2).partitions())(), { name: "RangeError" });
   deepStrictEqual(await new Keys(`${url}/alone`).reset(), "alone: ");
 }
 void main();
