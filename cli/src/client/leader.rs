@@ -149,7 +149,7 @@ fn after_refusal(mut error: ErrorBody, unconfirmed: UnconfirmedPolicy) -> NextSt
     use ErrorCode::*;
     match (error.known_code(), error.leader.take()) {
         (Some(NotLeader), Some(leader)) => NextStep::FollowLeader(leader),
-        (Some(NotLeader), None) => NextStep::Retry(no_leader(&error.message)),
+        (Some(NotLeader | NoLeader), _) => NextStep::Retry(no_leader(&error.message)),
         (Some(OutcomeUnknown | Timeout), _) => after_unconfirmed(
             CliError::new(Exit::UNREACHABLE, Slug::Unreachable, error.message),
             unconfirmed,
@@ -212,6 +212,7 @@ mod tests {
         assert!(matches!(next, NextStep::FollowLeader(admin) if admin == "n2:3"));
         for (code, slug) in [
             ("not-leader", Slug::NoLeader),
+            ("no-leader", Slug::NoLeader),
             ("busy", Slug::NotApplied),
             ("not-running", Slug::NotApplied),
             ("migrating", Slug::NotApplied),
