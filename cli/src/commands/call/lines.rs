@@ -54,6 +54,17 @@ struct Target {
     passed: usize,
 }
 
+/// The state of a cluster before the import.
+struct Past {
+    journal: PathBuf,
+    applied_index: u64,
+    /// As in [`ImportState`].
+    reinstalled: u64,
+    activation: String,
+    /// True if the input was sent to the cluster from which this one was restored. An unknown part of it has survived.
+    is_restored: bool,
+}
+
 impl Lines {
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let (name, text) = (input::name(path), input::read_text(path, INPUT_BYTES_MAX)?);
@@ -88,11 +99,27 @@ impl Lines {
     ) -> Result<ImportOutput> {
         let clusters = options.clusters()?;
         let routes = self.routes(&clusters, options).await?;
+        let last = self.commands.last().map_or(0, |(line, _)| *line);
+        if from.is_some_and(|from| !(1..=last + 1).contains(&from)) {
+            return Err(CliError::input(format!("--from-line must be 1 to {}", last + 1)));
+        }
+        let directory = directory.map_or_else(state_directory, |it| Ok(it.to_owned()))?;
+        let mut pasts = Vec::new();
+        for cluster in &clusters {
+            pasts.push(on_cluster(cluster, self.past(&directory, cluster)).await?);
+        }
+        let restored = clusters.iter().zip(&pasts).filter(|(_, past)| past.is_restored);
+        let restored: Vec<_> = restored.map(|(cluster, _)| cluster).collect();
+        if from.is_none() && !restored.is_empty() {
+            return Err(self.restored(&restored));
+        }
         let mut targets = Vec::new();
-        for (index, cluster) in clusters.iter().enumerate() {
+        for (index, (cluster, past)) in clusters.iter().zip(pasts).enumerate() {
+            // The other partitions still have their lines.
+            let from = from.filter(|_| past.is_restored || restored.is_empty());
             let own = self.commands.iter().zip(&routes).filter(|(_, route)| **route == index);
             let own: Vec<_> = own.map(|((line, json), _)| (*line, json.get())).collect();
-            targets.push(on_cluster(cluster, self.target(&own, from, directory, cluster)).await?);
+            targets.push(on_cluster(cluster, async { self.target(&own, from, past) }).await?);
         }
         let (progress, mut applied, mut failure) = (Progress::new(options), 0, None);
         progress.begin(self.commands.len() as u64, "sending commands");
@@ -142,50 +169,50 @@ impl Lines {
         self.commands.iter().map(route).collect()
     }
 
-    /// Opens the journal of a cluster, whose commands are `own`.
-    async fn target(
-        &self,
-        own: &[(usize, &str)],
-        from: Option<usize>,
-        directory: Option<&Path>,
-        options: &GlobalArgs,
-    ) -> Result<Target> {
-        let last = self.commands.last().map_or(0, |(line, _)| *line);
-        if from.is_some_and(|from| !(1..=last + 1).contains(&from)) {
-            return Err(CliError::input(format!("--from-line must be 1 to {}", last + 1)));
-        }
+    /// Compares a cluster with the journals of this input in `directory`.
+    async fn past(&self, directory: &Path, options: &GlobalArgs) -> Result<Past> {
         let deadline = Instant::now() + options.timeout;
         check_place(options, deadline).await?;
         let History { cluster, applied_index, activations } =
             History::of(options, deadline).await?;
-        let origin = hex::encode(digest(&self.origin));
-        let directory = directory.map_or_else(state_directory, |it| Ok(it.to_owned()))?;
-        let prefix = format!("import-{origin}-");
-        let mut journal =
-            Journal::open(directory.join(format!("{prefix}{cluster}.json")), from.is_some())?;
-
         let reinstall = activations.iter().rfind(|(_, _, is_reinstall)| *is_reinstall);
         let reinstalled = reinstall.map_or(0, |(index, ..)| *index);
         let kept = activations.iter().filter(|(index, ..)| *index >= reinstalled);
         let mut activations: Vec<_> =
             kept.map(|(index, time, _)| format!("{index} {time}")).collect();
-        // A restored cluster has another id, and an unknown part of the lines.
-        let is_inherited = |other: ImportState| activations.contains(&other.activation);
-        if journal.state.id.is_empty()
-            && from.is_none()
-            && states_in(&directory, &prefix).into_iter().any(is_inherited)
-        {
-            let text =
-                format!("{} was sent to the cluster from which this one was restored", self.name);
-            return Err(CliError::input(text).hint(FROM_LINE_HINT));
+
+        let prefix = format!("import-{}-", hex::encode(digest(&self.origin)));
+        let name = format!("{prefix}{cluster}.json");
+        // A restored cluster has another id, but the same activations.
+        let is_restored = states_in(directory, &name).is_empty()
+            && states_in(directory, &prefix).iter().any(|it| activations.contains(&it.activation));
+        let (journal, activation) = (directory.join(name), activations.pop().unwrap_or_default());
+        Ok(Past { journal, applied_index, reinstalled, activation, is_restored })
+    }
+
+    fn restored(&self, clusters: &[&GlobalArgs]) -> CliError {
+        let text =
+            format!("{} was sent to the cluster from which this one was restored", self.name);
+        let places = clusters.iter().filter_map(|it| it.place().filter(|place| place.count > 1));
+        let places: Vec<_> = places.map(|place| place.to_string()).collect();
+        if places.is_empty() {
+            return CliError::input(text).hint(FROM_LINE_HINT);
         }
+        let hint = format!("{FROM_LINE_HINT}, but only to the restored partitions");
+        CliError::input(text).about(&places.join(", ")).hint(hint)
+    }
+
+    /// Opens the journal of a cluster, whose commands are `own`.
+    fn target(&self, own: &[(usize, &str)], from: Option<usize>, past: Past) -> Result<Target> {
+        let Past { journal, applied_index, reinstalled, activation, .. } = past;
+        let mut journal = Journal::open(journal, from.is_some())?;
         let texts = || own.iter().map(|(_, json)| *json);
         // A reinstallation has deleted the data of earlier runs.
         if journal.state.id.is_empty() || reinstalled > journal.state.reinstalled {
-            // Equal commands get equal idempotency keys on any machine, unless the user asks to send them again.
+            // Equal inputs get equal idempotency keys on any machine, unless the user asks to send them again. Different
+            // inputs can have the same commands for a partition, so all commands count.
             let salt = format!("{reinstalled} {:?}", from.map(|_| SystemTime::now()));
-            let id = hash(salt, texts());
-            let activation = activations.pop().unwrap_or_default();
+            let id = hash(salt, self.commands.iter().map(|(_, json)| json.get()));
             journal.state = ImportState { id, reinstalled, activation, ..ImportState::default() };
             for (_, json) in own.iter().take_while(|(line, _)| Some(*line) < from) {
                 journal.advance(json);
