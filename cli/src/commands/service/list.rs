@@ -64,6 +64,7 @@ pub(super) async fn run(options: &GlobalArgs) -> Result {
     });
     let mut clusters = join_all(rows).await;
     mark_shared_clusters(&mut clusters);
+    mark_mixed_modules(&mut clusters);
     let healthy = clusters.iter().all(|row| row.health == Health::Healthy);
     let list = ServiceList { healthy, clusters };
     print_result(&list, ServiceList::text, options)?;
@@ -83,6 +84,21 @@ fn mark_shared_clusters(rows: &mut [ClusterRow]) {
         if let Some((_, other)) = other {
             row.health = Health::Unhealthy;
             row.problems.push(format!("this is the same cluster as {other}"));
+        }
+    }
+}
+
+/// Finds the partitions that a deployment to their service has not reached.
+fn mark_mixed_modules(rows: &mut [ClusterRow]) {
+    for partitions in rows.chunk_by_mut(|one, next| one.service == next.service) {
+        let mut known = partitions.iter_mut().filter(|row| row.module.is_some());
+        let Some(first) = known.next() else { continue };
+        for row in known.filter(|row| row.module != first.module) {
+            row.health = Health::Unhealthy;
+            row.problems.push(format!(
+                "it runs another module than partition {}: complete the deployment",
+                first.partition
+            ));
         }
     }
 }
