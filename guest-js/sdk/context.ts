@@ -2,7 +2,7 @@
 
 import { toUuid } from "./bytes.ts";
 import { Refusal } from "./errors.ts";
-import { owns, type Place, storedPlace } from "./place.ts";
+import { owns, type Place, partitioning, relyOnPlace, storedPlace } from "./place.ts";
 import { type Bytes, host } from "./runtime.ts";
 import { emit } from "./store/store.ts";
 import type { Json } from "./types/containers.ts";
@@ -57,7 +57,7 @@ export class ReadContext {
     return host.position();
   }
 
-  /** The place of this cluster. `undefined` during `init`, and in a service that was deployed as a single cluster. */
+  /** The place of this cluster. `undefined` in a service that was deployed as a single cluster. */
   get place(): Place | undefined {
     return storedPlace();
   }
@@ -65,7 +65,7 @@ export class ReadContext {
   /** Returns true if a key, a string or an integer, belongs to this partition. Always true without partitions. */
   owns(key: string | number | bigint): boolean {
     if (typeof key === "number" && !Number.isSafeInteger(key)) throw new RangeError(`${key} cannot be a key`);
-    return owns(storedPlace(), `${key}`);
+    return owns(this.place, `${key}`);
   }
 
   /** Returns the session of the sender, or refuses the command. */
@@ -78,18 +78,31 @@ export class ReadContext {
 
 /** The context of a command, timer or hook. Its changes take effect only if it ends without an exception. */
 export class Context extends ReadContext {
-  /** Returns a random UUID. It is unique, but not secret: the log has its seed. */
-  uuid(): string {
-    return withVersion(host.randomBytes(16), 4);
+  override get place(): Place | undefined {
+    return relyOnPlace();
   }
 
-  /** Returns a UUID that sorts by its millisecond. */
+  /** Returns a random UUID. It is unique, but not secret: the log has its seed. As a key, it belongs to this partition. */
+  uuid(): string {
+    return ownUuid("", 4);
+  }
+
+  /** Returns a UUID that sorts by its millisecond. As a key, it belongs to this partition. */
   uuidV7(): string {
-    return withVersion(host.toIntegerKey(Math.floor(this.time), 6, false) + host.randomBytes(10), 7);
+    return ownUuid(host.toIntegerKey(Math.floor(this.time), 6, false), 7);
   }
 
   closeSession(session: string): void {
     emit(`\x04${uuid.key.encode(session)}`);
+  }
+}
+
+/** Adds random bytes to `start`, until the UUID belongs to this partition. */
+function ownUuid(start: Bytes, version: number): string {
+  const place = partitioning.isUsed ? relyOnPlace() : undefined;
+  for (;;) {
+    const id = withVersion(start + host.randomBytes(16 - start.length), version);
+    if (owns(place, id)) return id;
   }
 }
 

@@ -6,7 +6,7 @@ import { Context, ReadContext, synchronous, type User } from "./context.ts";
 import { malformedPayload, NamedRefusal, Refusal } from "./errors.ts";
 import type { Module, SessionEnd } from "./module.ts";
 import { convertPayload } from "./payloads.ts";
-import { markUnused } from "./place.ts";
+import { installPlace, partitioning } from "./place.ts";
 import { type Bytes, host } from "./runtime.ts";
 import { describeIndexes, prepare } from "./store/activation.ts";
 import { checkData } from "./store/check.ts";
@@ -189,9 +189,9 @@ export function exportsOf(module: Module, commands: Calls, queries: Calls): Quor
     quorate_apply: (tag) => (tag === Tag.command ? call(commands, cx, 0) : otherEvent(tag)),
     quorate_query: () => call(queries, readContext, 0),
     quorate_init: hook((_, input) => {
-      synchronous(module.init?.(cx, input.argument()));
+      const argument = module.init || partitioning.isUsed ? installPlace(input.argument()) : "";
+      synchronous(module.init?.(cx, argument));
       startSchedules();
-      markUnused();
       return "\0";
     }),
     quorate_migrate: migration(cx, "from", module.migrateFrom),

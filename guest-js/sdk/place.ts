@@ -5,6 +5,7 @@ import { type Bytes, host } from "./runtime.ts";
 import { valuesOf } from "./store/collection.ts";
 import { put, remove } from "./store/store.ts";
 import { storedType } from "./store/stored-type.ts";
+import { BAD, reason } from "./types/mismatch.ts";
 import { t } from "./types/t.ts";
 import type { AnyType } from "./types/type.ts";
 
@@ -39,11 +40,18 @@ export function keyField(type: AnyType, field: string | undefined): KeyField | u
   const path = field === "" ? [] : field.split(".");
   const leaf = path.reduce<AnyType | undefined>((it, name) => it?.fields?.get(name), type);
   const stored = leaf?.key && storedType(leaf);
-  if (!leaf || !stored || (typeof stored === "string" ? /^(bool|null)$/.test(stored) : "tuple" in stored)) {
+  // A timestamp has another number in JSON than in the module, so `cx.owns` could not find its partition.
+  const unfit = /^(bool|null|timestamp)$/;
+  if (!leaf || !stored || (typeof stored === "string" ? unfit.test(stored) : "tuple" in stored)) {
     throw new TypeError(`the key "${field}" must name a string or an integer that is always there`);
   }
-  const step = (value: unknown, name: string) => (value as Record<string, unknown>)[name];
-  return { path, of: (args) => `${leaf.write(path.reduce(step, args))}` };
+  const step = (value: unknown, name: string) => (value as Record<string, unknown> | undefined)?.[name];
+  const of = (args: unknown) => {
+    const json = leaf.write(path.reduce(step, args));
+    if (json === BAD) throw new TypeError(`the key "${field}" is invalid: ${reason()}`);
+    return `${json}`;
+  };
+  return { path, of };
 }
 
 /** FNV-1a with `A` to `Z` in lower case, and then the finalizer of MurmurHash3. This never changes. */
@@ -67,16 +75,28 @@ export function storedPlace(): Place | undefined {
   return places.load(PLACE_KEY);
 }
 
-/** Returns the place, for a write that depends on it. A cluster without one can then no longer become a partition. */
+/** Returns the place, for writes that may depend on it. A cluster without one can then no longer become a partition. */
 export function relyOnPlace(): Place | undefined {
   const place = storedPlace();
   if (place === undefined && host.has(UNUSED_KEY)) remove(UNUSED_KEY);
   return place;
 }
 
-export function markUnused(): void {
-  if (partitioning.isUsed) put(UNUSED_KEY, "true");
+/** Stores the place with which the argument of an installation may begin. Returns the rest, which is for `init`. */
+export function installPlace(argument: string): string {
+  if (!partitioning.isUsed) return argument;
+  if (!argument.startsWith(PLACE_KEY)) {
+    put(UNUSED_KEY, "true");
+    return argument;
+  }
+  const [, json = "", ...rest] = argument.split("\0");
+  setPlace(places.decode(host.toUtf8(json)));
+  return rest.join("\0");
 }
+
+/** Returns the argument of an installation that stores the place before `init` gets `argument`. */
+export const placedArgument = (place: Place, argument = "") =>
+  `${PLACE_KEY}${JSON.stringify(place)}\0${argument}`;
 
 export function isLibraryKey(key: Bytes): boolean {
   const names = ["place", "unused", "pairs", "queue", "inbox"];

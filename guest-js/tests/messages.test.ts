@@ -139,6 +139,62 @@ test("a sequence gives only the numbers of its partition", async () => {
   }
 });
 
+test("new UUIDs belong to their partition", async () => {
+  const { billing } = await start();
+  for (const [at, partition] of billing.partitions.entries()) {
+    for (let left = 3; left > 0; left--) {
+      for (const id of await partition.call.newUuids()) assert.equal(partitionOf(id, 3), at + 1);
+    }
+  }
+});
+
+test("init knows the place, and without one it keeps the cluster from becoming a partition", async () => {
+  const options = { module: "orders", argument: "old\0é" };
+  const shop = await new Services().add("orders", orders, { ...options, partitions: 3 });
+  for (const order of [1n, 2n, 3n, 4n]) assert.equal(await shop.query.state(order), options.argument);
+  const data = await Promise.all(shop.partitions.map((it) => it.data()));
+  assert.equal(data.flat().filter(([key]) => key.startsWith("states")).length, 4);
+
+  const place = '{"quorate.place":{"service":"orders","partition":1,"count":2}}';
+  await assert.rejects((await simulate(orders, options)).send("call", place), { code: Refusal.WRONG_PLACE });
+});
+
+test("a handler has the fuel for as many rows as a command", async () => {
+  const services = new Services();
+  const shop = await services.add("orders", orders, { module: "orders" });
+  const billing = await services.add("billing", orders, { module: "orders" });
+  await shop.call.buy({ order: 7n, cents: 2000 });
+  await services.deliver();
+  assert.equal(await billing.query.state(7n), "paid for orders");
+});
+
+test("a receiver that has taken a returned message takes none twice", async () => {
+  const [shop, billing] = [
+    await simulate(orders, { module: "orders" }),
+    await simulate(orders, { module: "orders" }),
+  ];
+  const send = async (sim: typeof shop, name: string, args: object) =>
+    JSON.parse(
+      await sim.send(name === "batch" ? "query" : "call", JSON.stringify({ [`quorate.${name}`]: args })),
+    );
+  const to = { service: "billing", partition: 1 };
+  const deliver = async () => {
+    const { pair, messages } = await send(shop, "batch", { ...to, limit: 9 });
+    const from = { service: "orders", partition: 1 };
+    const batch = { from, to: { ...to, count: 1 }, after: pair.done, skip: 0, return: 0, messages };
+    return { ...to, after: pair.done, limit: 9, ...(await send(billing, "deliver", batch)) };
+  };
+  await send(shop, "route", { service: "billing", count: 1, limit: 9 });
+  for (const cents of [1, 2, 9000]) await shop.call.buy({ order: 7n, cents });
+  await deliver();
+  await send(shop, "return", { ...to, "up-to": 1, "without-receiver": true });
+  const { stopped } = await send(shop, "acknowledge", await deliver());
+  assert.match(stopped, /^the receiver is back.* 1 to 1 were given up without the receiver/);
+  await send(shop, "resume", to);
+  const { done, waiting } = await send(shop, "acknowledge", await deliver());
+  assert.deepEqual([done.number, waiting, await shop.query.state(7n)], [3, 0, "1: above the limit"]);
+});
+
 test("used data cannot become a partition, and a deployment does not lose waiting messages", async () => {
   const sim = await simulate(orders, { module: "orders" });
   await sim.call.buy({ order: 7n, cents: 1 });
@@ -148,8 +204,13 @@ test("used data cannot become a partition, and a deployment does not lose waitin
 });
 
 test("a key is a string or an integer that is always there", () => {
-  const args = { maybe: t.string().optional(), price: t.number(), order: t.object({ id: t.u64() }) };
-  for (const key of ["maybe", "price", "order", "other", ""]) {
+  const args = {
+    maybe: t.string().optional(),
+    price: t.number(),
+    at: t.timestamp(),
+    order: t.object({ id: t.u64() }),
+  };
+  for (const key of ["maybe", "price", "at", "order", "other", ""]) {
     assert.throws(() => command({ args, key, handler() {} }), /must name a string or an integer/);
   }
   assert.deepEqual(command({ args, key: "order.id", handler() {} }).key?.path, ["order", "id"]);

@@ -19,11 +19,18 @@ use crate::wire::{self, Header};
 pub struct ReadContext<'a> {
     host: &'a dyn Host,
     header: Header,
+    /// True for the part of a [`Context`].
+    may_write: bool,
 }
 
 impl<'a> ReadContext<'a> {
     pub(crate) fn new(host: &'a dyn Host, header: Header) -> Self {
-        Self { host, header }
+        Self { host, header, may_write: false }
+    }
+
+    /// Returns the host, unless this is a query.
+    pub(crate) fn writable_host(&self) -> Option<&'a dyn Host> {
+        self.may_write.then_some(self.host)
     }
 
     /// Returns the session that this call belongs to.
@@ -147,7 +154,7 @@ pub struct Context<'a, M> {
 impl<'a, M: Module> Context<'a, M> {
     pub(crate) fn new(host: &'a dyn Host, header: Header) -> Self {
         let random = Random::new(header.seed);
-        let read = ReadContext::new(host, header);
+        let read = ReadContext { host, header, may_write: true };
         Self {
             read,
             random,
@@ -178,13 +185,17 @@ impl<'a, M: Module> Context<'a, M> {
     /// Returns the random number generator. All nodes get the same numbers, and each operation gets
     /// others.
     pub fn random(&mut self) -> &mut Random {
+        if const { M::__MESSAGING.is_some() } && self.random.partition.is_none() {
+            let place = self.place().ok().flatten();
+            self.random.partition = Some(place.map_or((1, 1), |it| (it.partition, it.count)));
+        }
         &mut self.random
     }
 
     /// Returns a UUID that sorts by time (version 7).
     ///
     /// The first part is [`ReadContext::time`] in milliseconds, and the rest is random. UUIDs of
-    /// the same millisecond are in no particular order.
+    /// the same millisecond are in no particular order. As a key, the UUID belongs to this partition.
     ///
     /// ```
     /// # use quorate_guest::prelude::*;
@@ -223,10 +234,8 @@ impl<'a, M: Module> Context<'a, M> {
     /// ```
     #[cfg(feature = "uuid")]
     pub fn uuid_v7(&mut self) -> crate::Uuid {
-        let mut random = [0; 10];
-        self.random.fill(&mut random);
         let millis = self.read.time().as_micros() / 1000;
-        uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid()
+        self.random().own_uuid(|bytes| uuid::Builder::from_unix_timestamp_millis(millis, &bytes))
     }
 
     /// Returns the raw store, to write bytes.

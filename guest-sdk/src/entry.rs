@@ -183,11 +183,10 @@ fn operation<M: Module>(
         // A newer host reports an event that this SDK does not know. Ignore it.
         (Export::Apply, Call::Unknown, _) => {}
         (Export::Init, Call::Init { argument }, _) => {
+            let takes_a_place = const { M::__MESSAGING.is_some() };
+            let argument = if takes_a_place { place::install(cx, argument)? } else { argument };
             M::init(cx, argument)?;
             M::COLLECTIONS.iter().for_each(|collection| collection.start(cx));
-            if const { M::__MESSAGING.is_some() } {
-                place::mark_unused(cx)?;
-            }
         }
         (Export::Migrate, Call::Migrate(step), _) => {
             return migration::migration_step(cx, step, M::migrate_step).map(Returned::from);

@@ -246,7 +246,7 @@ pub mod __private {
     #[cfg(not(target_arch = "wasm32"))]
     pub use crate::messages::relay;
     pub use crate::messages::{MessageHandler, MessageType, Messaging, RefusalHandler, protocol};
-    pub use crate::place::{PARTITIONS_MAX, PLACE_KEY};
+    pub use crate::place::{PARTITIONS_MAX, PLACE_KEY, placed_argument};
     pub use crate::store::schedules::{Cron, Schedule};
     pub use crate::store::typed_jobs::DoneJob;
     pub use crate::work::{JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON};

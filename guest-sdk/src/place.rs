@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::codec::to_json;
+use crate::codec::{from_json, to_json};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::host::Order;
@@ -78,20 +78,21 @@ pub(crate) fn hash(key: &str) -> u32 {
 }
 
 impl ReadContext<'_> {
-    /// Returns the place of this cluster. `None` during `init`, and in a service that was deployed as a single cluster.
+    /// Returns the place of this cluster. `None` in a service that was deployed as a single cluster.
     ///
     /// # Errors
     /// [`Error::MALFORMED_STATE`].
     pub fn place(&self) -> Result<Option<Place>> {
-        records::get(self, PLACE_KEY)
+        rely_on(self)
     }
 
     /// Returns true if a key, a string or an integer, belongs to this partition. Always true without partitions.
     ///
     /// # Errors
-    /// [`Error::MALFORMED_STATE`].
-    pub fn owns(&self, key: impl fmt::Display) -> Result<bool> {
-        Ok(check_key(self.place()?.as_ref(), &key.to_string()).is_ok())
+    /// [`Error::NOT_ENCODABLE`] if the JSON of the key is no string or integer; [`Error::MALFORMED_STATE`].
+    pub fn owns(&self, key: impl Serialize) -> Result<bool> {
+        let key = key_in(&String::from_utf8_lossy(&to_json(&key)?), "")?;
+        Ok(check_key(self.place()?.as_ref(), &key).is_ok())
     }
 }
 
@@ -132,17 +133,40 @@ pub(crate) fn check_key(place: Option<&Place>, key: &str) -> Result<()> {
     Err(Error::reserved(Error::WRONG_PARTITION, text))
 }
 
-/// Returns the place, for a write that depends on it. A cluster without one can then no longer become a partition.
-pub(crate) fn rely_on<M: Module>(cx: &mut Context<'_, M>) -> Result<Option<Place>> {
-    let place = cx.place()?;
-    if place.is_none() && cx.store().get(UNUSED_KEY)?.is_some() {
-        cx.store_mut().delete(UNUSED_KEY)?;
+pub(crate) fn stored(cx: &ReadContext<'_>) -> Result<Option<Place>> {
+    records::get(cx, PLACE_KEY)
+}
+
+/// Returns the place, for writes that may depend on it. A cluster without one can then no longer become a partition.
+pub(crate) fn rely_on(cx: &ReadContext<'_>) -> Result<Option<Place>> {
+    let place = stored(cx)?;
+    if let (None, Some(host)) = (&place, cx.writable_host())
+        && host.get(UNUSED_KEY).is_some()
+    {
+        host.delete(UNUSED_KEY);
     }
     Ok(place)
 }
 
-pub(crate) fn mark_unused<M: Module>(cx: &mut Context<'_, M>) -> Result<()> {
-    cx.store_mut().put(UNUSED_KEY, b"true")
+/// Stores the place with which the argument of an installation may begin. Returns the rest, which is for `init`.
+#[inline(never)]
+pub(crate) fn install<'a, M: Module>(
+    cx: &mut Context<'_, M>,
+    argument: &'a [u8],
+) -> Result<&'a [u8]> {
+    let Some(placed) = argument.strip_prefix(PLACE_KEY) else {
+        return cx.store_mut().put(UNUSED_KEY, b"true").map(|()| argument);
+    };
+    let mut parts = placed.splitn(2, |byte| *byte == 0);
+    let place = from_json(parts.next().unwrap_or_default());
+    set(cx, &place.map_err(|malformed| Error::malformed_payload("place", &malformed))?)?;
+    Ok(parts.next().unwrap_or_default())
+}
+
+/// Returns the argument of an installation that stores the place before `init` gets `argument`.
+pub fn placed_argument(place: &Place, argument: &[u8]) -> Vec<u8> {
+    let json = serde_json::to_vec(place).expect("a place has JSON");
+    [PLACE_KEY, &json, &[0], argument].concat()
 }
 
 /// Runs the command `quorate.place`.
@@ -155,7 +179,7 @@ pub(crate) fn set<M: Module>(cx: &mut Context<'_, M>, place: &Place) -> Result<(
             "a place needs a name of a-z, 0-9, - and _, and one of at most {PARTITIONS_MAX} partitions"
         )));
     }
-    if let Some(stored) = cx.place()? {
+    if let Some(stored) = stored(cx)? {
         return place.check(Some(&stored)).map_err(refuse);
     }
     let store = cx.store();

@@ -37,6 +37,8 @@
 pub struct Random {
     low: u64,
     high: u64,
+    /// The number of this partition and the count, once the context has read them.
+    pub(crate) partition: Option<(u32, u32)>,
 }
 
 impl Random {
@@ -44,7 +46,7 @@ impl Random {
         let seed = u128::from_le_bytes(seed);
         // A state of zero would produce only zeros.
         let state = if seed == 0 { 0x9e37_79b9_7f4a_7c15 } else { seed };
-        Self { low: state as u64, high: (state >> 64) as u64 }
+        Self { low: state as u64, high: (state >> 64) as u64, partition: None }
     }
 
     /// Returns a uniformly distributed number.
@@ -73,12 +75,27 @@ impl Random {
         }
     }
 
-    /// Returns a random UUID (version 4). It is unique, but not secret.
+    /// Returns a random UUID (version 4). It is unique, but not secret. As a key, it belongs to this partition.
     #[cfg(feature = "uuid")]
     pub fn uuid(&mut self) -> crate::Uuid {
-        let mut bytes = [0; 16];
-        self.fill(&mut bytes);
-        uuid::Builder::from_random_bytes(bytes).into_uuid()
+        self.own_uuid(uuid::Builder::from_random_bytes)
+    }
+
+    /// Builds UUIDs from random bytes, until one belongs to this partition.
+    #[cfg(feature = "uuid")]
+    pub(crate) fn own_uuid<const N: usize>(
+        &mut self,
+        build: impl Fn([u8; N]) -> uuid::Builder,
+    ) -> crate::Uuid {
+        loop {
+            let mut bytes = [0; N];
+            self.fill(&mut bytes);
+            let id = build(bytes).into_uuid();
+            let Some((partition, count @ 2..)) = self.partition else { return id };
+            if crate::partition_of(id.hyphenated().encode_lower(&mut [0; 36]), count) == partition {
+                return id;
+            }
+        }
     }
 
     /// Fills `bytes` with random bytes.

@@ -3,6 +3,7 @@
 mod relays;
 
 use std::any::Any;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
@@ -19,6 +20,11 @@ use self::relays::Relays;
 use crate::failure::Failure;
 use crate::machine::SimMachine;
 use crate::sim::{Sim, expect_sound};
+
+thread_local! {
+    /// The partition that [`Services::add`] is starting. The installation gives it to `init`, as a deployment does.
+    pub(crate) static STARTING: Cell<Option<Place>> = const { Cell::new(None) };
+}
 
 /// Services that send messages to each other. Each partition is a [`Sim`], native or WebAssembly.
 ///
@@ -145,7 +151,10 @@ impl Services {
         assert!(self.clusters.count_of(name) == 0, "there is a service {name} already");
         let service = Service { name: name.to_owned(), count: partitions, module: PhantomData };
         for place in (1..=partitions).map(|partition| service.place(partition)) {
+            STARTING.set((partitions > 1).then(|| place.clone()));
             let mut sim = start();
+            // A simulation that starts from a snapshot installs nothing, and gets its place by the command.
+            STARTING.take();
             sim.machine().reseed(self.relays.random());
             self.clusters.0.insert(place.clone(), Box::new(sim));
             let request = Request::command(&place, &Command::Place(place.clone()));

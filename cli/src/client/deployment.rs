@@ -10,6 +10,7 @@ use quorate_admin_api::{
     ModuleOverview, UploadedModuleInfo,
 };
 use quorate_core::stored_modules::{chunks, hash_of};
+use quorate_guest::__private::placed_argument;
 use quorate_schema::{Change, Impact, Interface, Schema};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -21,6 +22,7 @@ use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::{GlobalArgs, parse_timeout};
 use crate::payload::read_module_argument;
+use crate::services::Place;
 use crate::terminal::escape::one_line;
 use crate::terminal::output::short_hash;
 use crate::terminal::progress::Progress;
@@ -86,6 +88,29 @@ impl<'a> Deployment<'a> {
 
     pub(crate) async fn overview(&mut self) -> Result<ModuleOverview> {
         self.leader.request(UnconfirmedPolicy::Retry, async |admin| admin.modules().await).await
+    }
+
+    /// Puts the place before the argument, if the activation will run `init`. So no code of a new partition runs
+    /// without its place.
+    pub(crate) async fn with_place(
+        mut self,
+        place: Option<&Place>,
+        code: &[u8],
+        mode: Mode,
+    ) -> Result<Self> {
+        let (Some(Place { service, partition, count }), Ok(Some(schema))) =
+            (place.cloned(), Schema::of_module(code))
+        else {
+            return Ok(self);
+        };
+        let active = self.overview().await?.history.pop();
+        if matches!(mode, Mode::Install | Mode::Reinstall)
+            || active.is_none_or(|active| active.name != schema.name)
+        {
+            let place = quorate_guest::Place { service, partition, count };
+            self.argument = placed_argument(&place, &self.argument);
+        }
+        Ok(self)
     }
 
     /// Gets the schema of a stored module, if it has one.

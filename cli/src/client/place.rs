@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use quorate_admin_api::{EntrySelection, PlaceInfo, ServiceInfo};
+use quorate_schema::Schema;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -10,7 +11,7 @@ use super::admin_api::AdminClient;
 use super::keyed::{KeyedConnection, KeyedOutcome, digest};
 use super::leader::{LeaderClient, UnconfirmedPolicy, ask_leader};
 use super::partitions::wrong_place;
-use crate::error::{Result, Slug};
+use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
 use crate::services::Place;
@@ -38,6 +39,18 @@ pub(crate) fn check_stored(listed: &Place, stored: &PlaceInfo) -> Result<(), Str
         return Ok(());
     }
     Err(format!("the cluster is partition {partition} of {count} of {service}"))
+}
+
+/// Fails unless a module with this schema can run in several partitions.
+pub(crate) fn check_partitionable(schema: Option<&Schema>) -> Result<()> {
+    let problem = match schema.filter(|schema| schema.takes_a_place()) {
+        None => "the module has no key, message or outbox, so it cannot be a partition".to_owned(),
+        Some(schema) => match schema.misrouted_message() {
+            Some(name) => format!("the outbox self/{name} must name the same key as its handler"),
+            None => return Ok(()),
+        },
+    };
+    Err(CliError::input(problem).hint("docs/build/messages.md shows how to name a key"))
 }
 
 /// Returns true if a cluster without a place can still become one of several partitions.

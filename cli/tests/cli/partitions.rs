@@ -4,8 +4,10 @@ use std::fs;
 use std::process::Command;
 
 use quorate_client::{Client, PartitionedClient, TypedCallError, Worker};
+use quorate_guest::__private::placed_argument;
+use quorate_guest::Place;
 use quorate_guest::prelude::*;
-use quorate_tests::Process;
+use quorate_tests::{Cluster, Process, Settings};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -167,6 +169,50 @@ fn deployment_checks_all_partitions_first_and_can_be_repeated() {
     bank.check("call deposit account=carol", 0, "2\n");
     bank.check("module deploy migrates.wasm -o json", 0, r#"{"partition":2,"outcome":"activated""#);
     bank.check("module rollback", 2, "--partition");
+}
+
+#[test]
+fn init_gets_the_place_and_list_shows_an_unfinished_deployment() {
+    let bank = Service::start(&[]);
+    bank.check("module deploy v1.wasm --argument hello", 0, "bank 2 of 2");
+    let place = Place { service: "bank".to_owned(), partition: 2, count: 2 };
+    let expected = hex::encode(placed_argument(&place, b"hello"));
+    bank.check("data list argument --partition 2 -o json", 0, &expected);
+
+    bank.write("v2.wasm", module(2, 1, "account"));
+    bank.check("module deploy v2.wasm --partition 1", 0, "is active since");
+    bank.check("service list", 5, "bank 2 of 2: it runs another module than partition 1");
+    bank.check("module deploy v2.wasm", 0, "bank 2 of 2");
+    bank.check("service list", 0, "healthy");
+}
+
+#[tokio::test]
+async fn import_sends_each_line_once_after_a_similar_file_and_a_restore() {
+    let mut bank = Service::start(&[]);
+    bank.check("module deploy v1.wasm", 0, "bank 2 of 2");
+    bank.write("monday", deposits(&KEYS));
+    bank.check("call --lines monday", 0, "applied 2 commands");
+    bank.check("snapshot save old.snapshot --partition 2", 0, "old.snapshot");
+    // Partition 2 gets the same line from both files.
+    bank.write("tuesday", deposits(&[KEYS[0], KEYS[0], KEYS[1]]));
+    bank.check("call --lines tuesday", 0, "applied 3 commands");
+    assert_eq!(bank.counts(), [3, 2]);
+
+    let data = bank.directory.path().join("restored");
+    let mut restore = quorate_tests::quorate();
+    restore.args(["snapshot", "restore", "old.snapshot"]).current_dir(bank.directory.path());
+    quorate_tests::succeed(restore.env("QUORATE_NODE__DATA_DIR", data.join("node-1")));
+    let settings = Settings { nodes: 1, data: Some(data), ..Settings::default() };
+    let restored = Cluster::start_with(settings).await.unwrap();
+    bank.clusters[1].endpoint = restored.endpoints().remove(0);
+    bank.list(&[0, 1]);
+    bank.check(
+        "call --lines tuesday",
+        2,
+        "bank 2 of 2: tuesday was sent to the cluster from which",
+    );
+    bank.check("call --lines tuesday --from-line 1", 0, "applied 1 commands, and skipped 2");
+    assert_eq!(bank.counts(), [3, 2]);
 }
 
 #[test]

@@ -9,6 +9,7 @@
   (data (i32.const 0) "\000")
   (data (i32.const 16) "quorate.place\00")
   (data (i32.const 32) "count\00")
+  (data (i32.const 48) "argument\00")
   ;; A request to one session, whose id goes to the address 69.
   (data (i32.const 64) "\01\01\00\00\00................"
     "{\"quorate.jobs.mails\":{\"id\":1,\"key\":\"k\",\"attempt\":1,\"lease-seconds\":60,\"payload\":\"hi\"}}")
@@ -37,6 +38,14 @@
     (i32.store8 (i32.const 1) (i32.add (i32.load8_u (i32.const 1)) (i32.const 1)))
     (call $put (i32.const 32) (i32.const 6) (i32.const 1) (i32.const 1))
     (i64.const 2))
+
+  ;; Stores its argument, if it has one.
+  (func (export "quorate_init") (param $input i32) (param $length i32) (result i64)
+    (if (i32.gt_u (local.get $length) (i32.const 54))
+      (then
+        (call $put (i32.const 48) (i32.const 9)
+          (i32.add (local.get $input) (i32.const 54)) (i32.sub (local.get $length) (i32.const 54)))))
+    (i64.const 1))
 
   ;; Fails if the count is 1.
   (func (export "quorate_migrate") (param i32 i32) (result i64)

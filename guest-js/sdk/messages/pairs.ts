@@ -22,6 +22,7 @@ import {
   type Peer,
   Position,
   peer,
+  positionAt,
   Receipt,
   recordKey,
   returned,
@@ -59,7 +60,7 @@ export const GiveUp = object(
 
 function load({ service, partition }: Peer): Pair {
   const to = { service, partition };
-  const empty = { count: 0, first: 0, waiting: 0, since: 0, done: START, skip: 0, return: 0 };
+  const empty = { count: 0, first: 0, waiting: 0, since: 0, done: START, skip: 0, return: 0, forced: 0 };
   checkPeer(to);
   return pairs.load(recordKey(PAIRS, to)) ?? { ...to, ...empty, stopped: null, found: null };
 }
@@ -162,13 +163,16 @@ function refusalFrom({ code, error }: Receipt["refusals"][number]): Refusal {
   return Object.assign(refusal, { name, message });
 }
 
-function disagreement({ done: { number: done }, waiting }: Pair, receipt: Receipt): string {
+function disagreement({ done: { number: done }, waiting, forced }: Pair, receipt: Receipt): string {
   const last = receipt.last.number;
   let cause = "the two sides know different messages, so one was restored from an older backup";
-  if (last < done) cause = "the receiver was restored from an older backup";
-  else if (last > done + waiting || receipt.settled > done)
+  const confirmed = forced > 0 ? forced - 1 : done;
+  if (last < confirmed) cause = "the receiver was restored from an older backup";
+  else if (last > done + waiting || receipt.settled > confirmed)
     cause = "the sender was restored from an older backup";
-  return `${cause}: the receiver has taken ${last} messages, and the sender has ${done} confirmed and ${waiting} waiting`;
+  else if (forced > 0) cause = "the receiver is back";
+  const text = `${cause}: the receiver has taken ${last} messages, and the sender has ${confirmed} confirmed and ${waiting} waiting`;
+  return forced > 0 ? `${text}; the messages ${forced} to ${done} were given up without the receiver` : text;
 }
 
 /** Adds a message to the pair of its key. An error leaves the data as it was. */
@@ -244,9 +248,14 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
   // disagrees is not just late.
   if (!isSame(report.after, pair.done)) return pair;
   if (receipt === null) return finish({ ...pair, stopped });
-  const taken = takenAfter(receipt, pair.done, (at) => queue.load(queueKey(pair, at))?.mark);
-  if (taken === undefined)
-    return finish({ ...pair, stopped: disagreement(pair, receipt), found: receipt.last });
+  const markAt = (at: number) => queue.load(queueKey(pair, at))?.mark;
+  const taken = takenAfter(receipt, pair.done, markAt);
+  if (taken === undefined) {
+    // Waiting messages that the receiver has certainly taken must not count as new ones after `resume`.
+    const found = positionAt(receipt, pair.done, markAt) ?? receipt.last;
+    return finish({ ...pair, stopped: disagreement(pair, receipt), found });
+  }
+  pair.forced = 0;
   if (pair.found !== null || pair.waiting === 0) pair.stopped = null;
   pair.found = null;
   const refusals = new Map(receipt.refusals.map((it) => [it.number, it]));
@@ -272,6 +281,7 @@ export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip"
   }
   for (let left = Math.min(count, BATCH_MESSAGES_MAX); left > 0; left--) {
     if (!settle(cx, pair, verdict === "return" ? returned() : undefined)) break;
+    if (pair.forced === 0 && pair.partition !== UNROUTED) pair.forced = pair.done.number;
   }
   return finish(pair);
 }
@@ -279,5 +289,5 @@ export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip"
 export function resume(to: Peer): Pair {
   const pair = load(to);
   if (pair.found === null) throw wrongState("this pair was not stopped by a restore");
-  return finish({ ...pair, done: pair.found, found: null, stopped: null });
+  return finish({ ...pair, done: pair.found, found: null, stopped: null, forced: 0 });
 }

@@ -33,6 +33,7 @@ export const Pair = t.object({
   done: Position,
   skip: t.uint(),
   return: t.uint(),
+  forced: t.uint().default(0),
   stopped: t.string().nullable(),
   found: Position.nullable(),
 });
@@ -54,21 +55,30 @@ export function isSame(a: Position, b: Position): boolean {
   return a.number === b.number && a.mark === b.mark && a.refused === b.refused;
 }
 
+/** Returns the mark of one of the messages after a position, counted from 0. */
+type MarkAt = (at: number) => string | undefined;
+
+/** Returns how many messages after `start` the receiver has taken, unless the two sides disagree. */
+export function takenAfter(receipt: Receipt, start: Position, markAt: MarkAt): number | undefined {
+  const isAgreed = positionAt(receipt, start, markAt)?.refused === start.refused;
+  return isAgreed ? receipt.last.number - start.number : undefined;
+}
+
 /**
- * Returns how many messages after `start` the receiver has taken, unless the two sides disagree. `markAt` returns
- * the mark of one of these messages, counted from 0.
+ * Returns the position that the receiver had at `start`, if it has taken the same messages since. That position can
+ * have other refusals.
  */
-export function takenAfter(
+export function positionAt(
   { last, settled, refusals }: Receipt,
   start: Position,
-  markAt: (at: number) => string | undefined,
-): number | undefined {
+  markAt: MarkAt,
+): Position | undefined {
   const taken = last.number - start.number;
   if (taken < 0 || settled > start.number) return undefined;
   const later = refusals.filter(({ number }) => number > start.number);
-  const refused = later.reduce((sum, { number }) => (sum + number) >>> 0, start.refused);
+  const refused = later.reduce((sum, { number }) => (sum - number) >>> 0, last.refused);
   const mark = taken === 0 ? start.mark : markAt(taken - 1);
-  return mark === last.mark && refused === last.refused ? taken : undefined;
+  return mark === last.mark ? { ...start, refused } : undefined;
 }
 
 /** Returns the key of the record of a partition, in the collection `name`. */

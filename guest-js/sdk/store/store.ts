@@ -112,7 +112,7 @@ function record(change: () => void, keepsSuccess: boolean): void {
     journal = outer;
   }
   if (!isKept) return;
-  if (outer) outer.old = outer.old.concat(own.old);
+  if (outer) for (const entry of own.old) outer.old.push(entry);
   own.effects.forEach(emit);
 }
 

@@ -4,7 +4,7 @@ import { Calls } from "../calls.ts";
 import { Refusal } from "../errors.ts";
 import type { Pair, Position, Receipt } from "../messages/records.ts";
 import type { Commands, Module, Queries } from "../module.ts";
-import { hashOf, PARTITIONS_MAX, type Place, placeText } from "../place.ts";
+import { hashOf, PARTITIONS_MAX, type Place, placedArgument, placeText } from "../place.ts";
 import { type Simulation, type SimulationOptions, simulate } from "../test.ts";
 import { SimulationError, Trap } from "./failures.ts";
 import { parse, stringify } from "./json.ts";
@@ -97,8 +97,10 @@ export class Services {
     if (this.partitionsOf(name).length > 0) throw new SimulationError(`there is a service ${name} already`);
     const partitions = [];
     for (let partition = 1; partition <= count; partition++) {
-      const simulation = await simulate(module, { ...options, seed: this.random(2 ** 32) });
-      const to = { place: { service: name, partition, count }, simulation };
+      const place = { service: name, partition, count };
+      const argument = count > 1 ? placedArgument(place, options.argument) : (options.argument ?? "");
+      const simulation = await simulate(module, { ...options, argument, seed: this.random(2 ** 32) });
+      const to = { place, simulation };
       const placed = count > 1 && (await send({ to, step: "call", name: "place", args: to.place }));
       if (placed instanceof Error) {
         throw new SimulationError(

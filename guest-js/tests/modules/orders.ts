@@ -1,11 +1,13 @@
 // Sends charges to the service `billing`, which runs this module too.
 
-import { command, defineModule, map, message, outbox, query, Refusal, sequence, t } from "quorate";
+import { command, defineModule, map, message, outbox, query, Refusal, sequence, t, table } from "quorate";
 
 const RETRIED = 10_000;
+const MANY_NOTES = 2000;
 const Charge = t.object({ order: t.u64(), cents: t.uint() });
 const states = map("states", t.u64(), t.string());
 const ids = sequence("ids");
+const notes = table("notes", t.uuid(), t.uint());
 const charges = outbox("billing/charge", Charge, {
   key: "order",
   capacity: 3,
@@ -16,9 +18,14 @@ const charges = outbox("billing/charge", Charge, {
 });
 
 export default defineModule({
+  init(cx, argument) {
+    if (argument === "") return;
+    for (const order of [1n, 2n, 3n, 4n]) if (cx.owns(order)) states.set(cx, order, argument);
+  },
   commands: {
     buy: command({ args: Charge, key: "order", handler: (cx, charge) => charges.send(cx, charge) }),
     nextId: command({ returns: t.uint(), handler: (cx) => ids.next(cx) }),
+    newUuids: command({ returns: t.array(t.uuid()), handler: (cx) => [notes.insert(cx, 0), cx.uuid()] }),
   },
   queries: {
     state: query({ args: t.u64(), key: "", returns: t.string().optional(), handler: states.get }),
@@ -30,6 +37,7 @@ export default defineModule({
       key: "order",
       handler(cx, { order, cents }, from) {
         states.set(cx, order, `paid for ${from.service}`);
+        if (cents === MANY_NOTES) for (let note = 0; note < cents; note++) notes.insert(cx, note);
         if (cents === 0) throw new TypeError("a bug");
         if (cents > 5000) throw new Refusal(1, "above the limit");
       },

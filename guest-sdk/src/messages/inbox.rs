@@ -27,7 +27,7 @@ pub(super) fn deliver<M: Module>(
     Delivery { from, to, after, skip, give_back, messages }: &Delivery,
 ) -> Result<Delivered> {
     records::check_peer(&from.service, from.partition)?;
-    let place = cx.place()?;
+    let place = place::stored(cx)?;
     to.check(place.as_ref()).map_err(|why| Error::reserved(Error::WRONG_PLACE, why))?;
     let key = records::key(INBOX, &from.service, from.partition);
     let before = records::get(cx, &key)?.unwrap_or_else(|| Receipt {

@@ -157,18 +157,26 @@ impl Pair {
     }
 
     fn disagreement(&self, receipt: &Receipt) -> String {
-        let (done, last) = (self.done.number, receipt.last.number);
-        let cause = if last < done {
+        let (done, last, forced) = (self.done.number, receipt.last.number, self.forced);
+        let confirmed = forced.checked_sub(1).unwrap_or(done);
+        let cause = if last < confirmed {
             "the receiver was restored from an older backup"
-        } else if last > done + self.waiting || receipt.settled > done {
+        } else if last > done + self.waiting || receipt.settled > confirmed {
             "the sender was restored from an older backup"
+        } else if forced > 0 {
+            "the receiver is back"
         } else {
             "the two sides know different messages, so one was restored from an older backup"
         };
-        format!(
-            "{cause}: the receiver has taken {last} messages, and the sender has {done} confirmed and {} waiting",
+        let mut text = format!(
+            "{cause}: the receiver has taken {last} messages, and the sender has {confirmed} confirmed and {} waiting",
             self.waiting
-        )
+        );
+        if forced > 0 {
+            text +=
+                &format!("; the messages {forced} to {done} were given up without the receiver");
+        }
+        text
     }
 }
 
@@ -276,10 +284,13 @@ pub(super) fn acknowledge<M: Module>(
     };
     let mark_at = |at| pair.queued(cx, at).ok().map(|message| message.mark);
     let Some(taken) = receipt.taken_after(&pair.done, mark_at) else {
+        // Waiting messages that the receiver has certainly taken must not count as new ones after `resume`.
+        pair.found =
+            receipt.position_at(&pair.done, mark_at).or_else(|| Some(receipt.last.clone()));
         pair.stopped = Some(pair.disagreement(&receipt));
-        pair.found = Some(receipt.last);
         return pair.finish(cx);
     };
+    pair.forced = 0;
     if pair.found.take().is_some() || pair.waiting == 0 {
         pair.stopped = None;
     }
@@ -325,6 +336,9 @@ pub(super) fn give_up<M: Module>(
         if !pair.settle(cx, handlers, (verdict == Verdict::Return).then(returned))? {
             break;
         }
+        if pair.forced == 0 && pair.partition != UNROUTED {
+            pair.forced = pair.done.number;
+        }
     }
     pair.finish(cx)
 }
@@ -333,7 +347,7 @@ pub(super) fn resume<M: Module>(cx: &mut Context<'_, M>, to: &Peer) -> Result<Pa
     let mut pair = Pair::load(cx, &to.service, to.partition)?;
     let text = "this pair was not stopped by a restore";
     pair.done = pair.found.take().ok_or_else(|| wrong_state(text.to_owned()))?;
-    pair.stopped = None;
+    (pair.stopped, pair.forced) = (None, 0);
     pair.finish(cx)
 }
 

@@ -33,7 +33,7 @@ pub enum Command {
     /// Lets waiting messages come back as refused. Returns the [`Pair`].
     #[serde(rename = "quorate.return")]
     Return(GiveUp),
-    /// Goes on after a restore, with the messages that wait. Returns the [`Pair`].
+    /// Goes on although both sides disagree, with the messages that wait. Returns the [`Pair`].
     #[serde(rename = "quorate.resume")]
     Resume(Peer),
 }
@@ -107,9 +107,12 @@ pub struct Pair {
     /// The number of first waiting messages that an operator has returned.
     #[serde(rename = "return")]
     pub give_back: u64,
+    /// The number of the first message that was given up without the receiver, until both sides agree. Otherwise 0.
+    #[serde(default)]
+    pub forced: u64,
     /// The reason why the pair does not go on.
     pub stopped: Option<String>,
-    /// The position of the receiver, while it disagrees with the sender.
+    /// The position from which the receiver can go on, while it disagrees with the sender.
     pub found: Option<Position>,
 }
 
@@ -145,12 +148,22 @@ impl Receipt {
         after: &Position,
         mark_at: impl FnOnce(u64) -> Option<String>,
     ) -> Option<u64> {
+        (self.position_at(after, mark_at)? == *after).then(|| self.last.number - after.number)
+    }
+
+    /// Returns the position that the receiver had at `after`, if it has taken the same messages since. That position
+    /// can have other refusals.
+    pub(super) fn position_at(
+        &self,
+        after: &Position,
+        mark_at: impl FnOnce(u64) -> Option<String>,
+    ) -> Option<Position> {
         let taken = self.last.number.checked_sub(after.number)?;
         let mark = taken.checked_sub(1).map_or_else(|| Some(after.mark.clone()), mark_at)?;
         let later = self.refusals.iter().filter(|it| it.number > after.number);
-        let refused = later.fold(after.refused, |sum, it| sum.wrapping_add(it.number as u32));
-        (self.settled <= after.number && mark == self.last.mark && refused == self.last.refused)
-            .then_some(taken)
+        let refused = later.fold(self.last.refused, |sum, it| sum.wrapping_sub(it.number as u32));
+        (self.settled <= after.number && mark == self.last.mark)
+            .then(|| Position { refused, ..after.clone() })
     }
 }
 

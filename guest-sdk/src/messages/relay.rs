@@ -210,8 +210,8 @@ impl Courier {
             return self.stop(reason);
         }
         let is_unknown = self.count < pair.partition.max(1);
-        if pair.waiting == 0 && is_unknown && pair.stopped.is_some() {
-            // Nothing waits for a receiver that is gone, so the reason no longer matters.
+        if pair.waiting == 0 && is_unknown && pair.stopped.is_some() && pair.found.is_none() {
+            // Nothing waits for a receiver that is gone. A disagreement stays, because this relay may be out of date.
             self.waits_for = Awaited::Acknowledged(None);
             return self.report(None, None);
         }

@@ -18,6 +18,7 @@ use quorate_core::query;
 use quorate_core::records::NotActivated;
 use quorate_core::result::{OperationResult, Response};
 use quorate_core::stored_modules::hash_of;
+use quorate_guest::__private::placed_argument;
 use quorate_guest::native::ExportedModule;
 use quorate_upgrade::Upgrade;
 
@@ -26,6 +27,7 @@ use crate::builder;
 use crate::failure::{Failure, Problem, StartError};
 use crate::native::manifest_of;
 use crate::recorder::InstanceMode;
+use crate::services::STARTING;
 
 impl SimMachine {
     /// Initializes the cluster: sets the limits, activates the first module, and starts to accept
@@ -33,7 +35,8 @@ impl SimMachine {
     pub(crate) fn install(&mut self, code: &[u8], argument: &[u8]) -> Result<(), StartError> {
         let limits = self.limits.clone();
         self.set_limits(limits)?;
-        self.activate(code, argument)?;
+        let placed = STARTING.take().map(|place| placed_argument(&place, argument));
+        self.activate(code, placed.as_deref().unwrap_or(argument))?;
         let genesis = Operation::GenesisMark { genesis: [1; 32] };
         match self.apply(genesis)?.result() {
             OperationResult::Done => Ok(()),

@@ -7,6 +7,7 @@ mod clients;
 mod compiled;
 mod messages;
 mod partitions;
+mod places;
 mod probe;
 mod random_modules;
 mod scripts;

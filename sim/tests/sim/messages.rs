@@ -287,6 +287,45 @@ fn sender_learns_the_count_of_a_receiver_that_was_replaced() {
     let shop = services.add("shop", 1, Sim::native::<Shop>);
     services.restore(&stopped);
     command(services.partition(&shop, 1), &json!({ "quorate.skip": give_up })).unwrap();
+    let restored = services.deliver().unwrap_err();
+    services.resume(&restored).unwrap();
+    assert_eq!(services.deliver(), Ok(()));
+}
+
+#[test]
+fn receiver_that_has_taken_a_returned_message_takes_none_twice() {
+    for (up_to, refunded) in [(2, &[2, DECLINED][..]), (4, &[2, 3, DECLINED])] {
+        let mut world = World::new(0);
+        world.carry(&[1]);
+        world.buy(&[2, 3, DECLINED]);
+        // The acknowledgement gets lost.
+        let unacknowledged = world.services.back_up(&world.shop, 1);
+        world.carry(&[]);
+        world.services.restore(&unacknowledged);
+        let give_up = json!({ "service": "billing", "partition": 1, "up-to": up_to, "without-receiver": true });
+        command(world.services.partition(&world.shop, 1), &json!({ "quorate.return": give_up }))
+            .unwrap();
+        let pair =
+            world.stops(&format!("messages 2 to {up_to} were given up without the receiver"));
+        assert!(!pair.reason.contains("restored"), "{pair}");
+        world.services.resume(&pair).unwrap();
+        world.carry(&[6]);
+        assert_eq!((world.charged(1), &world.refunded()[..]), (vec![1, 2, 3, 6], refunded));
+    }
+}
+
+#[test]
+fn relay_that_lacks_the_receiver_keeps_the_stop_after_a_restore() {
+    let mut world = World::new(0);
+    let empty = world.services.back_up(&world.billing, 1);
+    world.carry(&[1]);
+    world.services.restore(&empty);
+    world.stops("the receiver was restored");
+    let (stopped, mut services) = (world.services.back_up(&world.shop, 1), Services::new(0));
+    services.add("shop", 1, Sim::native::<Shop>);
+    services.restore(&stopped);
+    let pair = services.deliver().unwrap_err();
+    services.resume(&pair).unwrap();
     assert_eq!(services.deliver(), Ok(()));
 }
 

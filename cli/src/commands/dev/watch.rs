@@ -21,11 +21,12 @@ use super::sources::{SourceState, Sources};
 use super::worker::WorkerFiles;
 use super::{DevArgs, clients, messages, module_log};
 use crate::client::deployment::{ActivationArgs, DeployOutput, Deployment};
-use crate::client::place::set_place;
+use crate::client::place::{check_partitionable, set_place};
 use crate::error::{CliError, Result, Slug};
 use crate::module_file::relative;
 use crate::module_file::schema::no_schema;
 use crate::options::GlobalArgs;
+use crate::services::Place;
 use crate::terminal::escape::one_line;
 use crate::terminal::output::print;
 
@@ -155,12 +156,11 @@ impl<'a, P: Project> Watch<'a, P> {
     /// Reports all errors itself, except a closed output.
     async fn deploy(&mut self, build: &Build, mut start: Instant) -> Result<()> {
         let schema = Schema::of_module(&build.code).ok().flatten();
-        let has_messages = schema.as_ref().is_some_and(messages::has_messages);
-        let has_key = schema.iter().flat_map(messages::keys).any(|(_, key)| key.is_some());
-        if self.targets.len() > 1 && !has_messages && !has_key {
-            let text = "the module has no key, message or outbox, so it cannot have partitions";
-            let hint = "docs/build/messages.md shows how to name a key";
-            self.report_failure(&CliError::input(text).hint(hint));
+        let has_messages = schema.as_ref().is_some_and(Schema::has_messages);
+        if self.targets.len() > 1
+            && let Err(error) = check_partitionable(schema.as_ref())
+        {
+            self.report_failure(&error);
             return Ok(());
         }
         let needs_place = has_messages || self.targets.len() > 1;
@@ -242,13 +242,14 @@ impl<'a, P: Project> Watch<'a, P> {
         for (done, target) in self.targets.iter().enumerate() {
             let deploy = async {
                 target.running.first().await;
+                let place = needs_place.then_some(&target.plan.place);
                 let output = if starts_empty {
-                    target.deploy_as(Mode::Reinstall, code).await?
+                    target.deploy_as(Mode::Reinstall, code, place).await?
                 } else {
-                    target.deploy_over_data(code, self.is_ready).await?
+                    target.deploy_over_data(code, place, self.is_ready).await?
                 };
-                if needs_place {
-                    set_place(&target.options, &target.plan.place).await?;
+                if let Some(place) = place {
+                    set_place(&target.options, place).await?;
                 }
                 Ok::<_, CliError>(output)
             };
@@ -323,13 +324,18 @@ impl<'a, P: Project> Watch<'a, P> {
 }
 
 impl Target<'_> {
-    async fn deploy_over_data(&self, code: &Bytes, is_ready: bool) -> Result<DeployOutput> {
+    async fn deploy_over_data(
+        &self,
+        code: &Bytes,
+        place: Option<&Place>,
+        is_ready: bool,
+    ) -> Result<DeployOutput> {
         // The built-in module of a new cluster may have the same name. It is no older version.
         if !is_ready && self.plan.args.module.is_none() {
             let activation = ACTIVATION;
             let history = Deployment::new(&activation, &self.options)?.overview().await?.history;
             if matches!(&history[..], [first] if first.name == "kv") {
-                match self.deploy_as(Mode::Install, code).await {
+                match self.deploy_as(Mode::Install, code, place).await {
                     Err(error) if error.slug() == Slug::ModuleNotEmpty => {}
                     installed => return installed,
                 }
@@ -338,17 +344,23 @@ impl Target<'_> {
         if let (2.., Ok(Some(schema))) = (self.plan.place.count, Schema::of_module(code)) {
             messages::check_keys(self, &schema).await?;
         }
-        self.deploy_as(Mode::Auto, code).await
+        self.deploy_as(Mode::Auto, code, place).await
     }
 
     /// Waits for the running nodes only, so it begins again when a node stops or starts.
-    async fn deploy_as(&self, mode: Mode, code: &Bytes) -> Result<DeployOutput> {
+    async fn deploy_as(
+        &self,
+        mode: Mode,
+        code: &Bytes,
+        place: Option<&Place>,
+    ) -> Result<DeployOutput> {
         loop {
             let count = self.running.wait_for(|nodes| Some(nodes.len())).await;
             let force = count < usize::from(self.plan.args.nodes);
             let activation = ActivationArgs { force, ..ACTIVATION };
             let deploy = async {
-                let mut deployment = Deployment::new(&activation, &self.options)?;
+                let deployment = Deployment::new(&activation, &self.options)?;
+                let mut deployment = deployment.with_place(place, code, mode).await?;
                 let active = deployment.overview().await?.active;
                 deployment.deploy(code, mode, active).await
             };

@@ -89,13 +89,14 @@ impl ModuleDeployArgs {
 
 pub(crate) async fn run(args: &ModuleDeployArgs, options: &GlobalArgs) -> Result {
     let clusters = options.clusters()?;
-    let mut deployment = Deployment::new(&args.activation, options)?;
+    let deployment = Deployment::new(&args.activation, options)?;
     let code = Bytes::from(read_module(&args.file)?);
     if clusters.len() > 1 {
         return Box::pin(partitions::deploy(&deployment, &code, args, &clusters, options)).await;
     }
     let mode = Mode::from(args.mode);
     let place = partitions::check_place(&code, mode, options).await?;
+    let mut deployment = deployment.with_place(place.as_ref(), &code, mode).await?;
     if args.dry_run || args.plan {
         let report = dry_run::request(deployment, &code, mode).await?;
         print_result(&report, dry_run::format_report, options)?;

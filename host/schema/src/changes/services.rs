@@ -32,9 +32,19 @@ pub(super) fn messages(old: &Schema, new: &Schema, changes: &mut Changes) {
 }
 
 impl Schema {
-    /// Returns the changes to `new` that matter only with several partitions. The data is where its keys have led, and
-    /// both versions run during a deployment.
-    pub fn changes_for_partitions(&self, new: &Self) -> Vec<Change> {
+    /// Returns the name of a message that the module sends to itself, but not by the key of its handler.
+    pub fn misrouted_message(&self) -> Option<&str> {
+        let mut keyed = self.messages.iter().filter(|(_, handler)| handler.key.is_some());
+        let (name, _) = keyed.find(|(name, handler)| {
+            self.outboxes
+                .get(&format!("{OWN_SERVICE}{name}"))
+                .is_some_and(|it| it.key != handler.key)
+        })?;
+        Some(name)
+    }
+
+    /// Returns the keys that `new` changes. The data of a partition is where the old ones have led.
+    pub fn key_changes(&self, new: &Self) -> Vec<Change> {
         let mut changes = Changes::default();
         for kind in [Kind::Command, Kind::Query] {
             let noun = kind.name();
@@ -47,11 +57,25 @@ impl Schema {
                 changes.add(noun, was.name, problem);
             }
         }
-        let down = Comparison::new(new, self, true);
         for (name, was) in &self.messages {
             if let Some(is) = new.messages.get(name) {
                 changes.add("message", name, key_change(was.key.as_deref(), is.key.as_deref()));
             }
+        }
+        for (name, was) in self.outboxes.iter().filter(|(name, _)| name.starts_with(OWN_SERVICE)) {
+            if let Some(is) = new.outboxes.get(name) {
+                changes.add("outbox", name, key_change(was.key.as_deref(), is.key.as_deref()));
+            }
+        }
+        changes.0
+    }
+
+    /// Returns the changes to `new` that matter only with several partitions, where both versions run during a
+    /// deployment.
+    pub fn changes_for_partitions(&self, new: &Self) -> Vec<Change> {
+        let mut changes = Changes(self.key_changes(new));
+        let down = Comparison::new(new, self, true);
+        for (name, was) in &self.messages {
             // A message with a new name only waits until its receiver knows it. A new field would be dropped.
             let outbox = format!("{OWN_SERVICE}{name}");
             let problem = new.outboxes.get(&outbox).and_then(|is| down.problem(&is.ty, &was.ty));
@@ -138,8 +162,27 @@ mod tests {
                 Value::Null,
                 "breaks message credit no longer has `to` as its key",
             ),
+            (
+                "/outboxes/self/credit",
+                json!(["from"]),
+                "breaks outbox self/credit has `from` as its key instead of `to`",
+            ),
         ] {
             assert_eq!(changes(object, "x-key", key), ["", expected]);
+        }
+    }
+
+    #[test]
+    fn own_outbox_needs_the_key_of_its_handler() {
+        for (key, name) in [
+            (json!(["to"]), None),
+            (json!(["from"]), Some("credit")),
+            (Value::Null, Some("credit")),
+        ] {
+            let mut bank = bank();
+            bank["outboxes"]["self"]["credit"]["x-key"] = key;
+            let schema = Schema::parse(bank.to_string().as_bytes()).expect("it is a schema");
+            assert_eq!(schema.misrouted_message(), name);
         }
     }
 

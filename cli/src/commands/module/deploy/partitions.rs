@@ -16,7 +16,7 @@ use crate::client::admin_api::AdminClient;
 use crate::client::deployment::{DeployOutput, Deployment};
 use crate::client::leader::{LeaderClient, UnconfirmedPolicy, ask_leader};
 use crate::client::partitions::{on_cluster, print_partitions, wrong_place};
-use crate::client::place::{check_stored, is_unused, service_info, set_place};
+use crate::client::place::{check_partitionable, check_stored, is_unused, service_info, set_place};
 use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::{Format, GlobalArgs};
@@ -33,9 +33,8 @@ pub(super) async fn check_place(
     let Some(place) = cluster.place() else { return Ok(None) };
     // The leader says what is wrong with an invalid module.
     let schema = Schema::of_module(code).ok().flatten();
-    if place.count > 1 && !schema.as_ref().is_some_and(Schema::takes_a_place) {
-        let text = "the module has no key, message or outbox, so it cannot be a partition";
-        return Err(CliError::input(text).hint("docs/build/messages.md shows how to name a key"));
+    if place.count > 1 {
+        check_partitionable(schema.as_ref())?;
     }
     let leader = LeaderClient::new(cluster, Instant::now() + cluster.timeout);
     match service_info(leader).await?.place {
@@ -75,7 +74,9 @@ pub(super) async fn deploy(
     let mut outputs = Vec::new();
     for ((cluster, place), expected) in clusters.iter().zip(&places).zip(expected) {
         let deploy = async {
-            let output = first.for_cluster(cluster).deploy(code, mode, expected).await?;
+            let deployment = placed(first, cluster, code, mode).await?;
+            let output = deployment.deploy(code, mode, expected).await?;
+            // An upgrade runs no `init`, so its cluster may still lack a place.
             set_place(cluster, place).await?;
             Ok(output)
         };
@@ -94,6 +95,16 @@ pub(super) async fn deploy(
         Format::Text => Ok(Exit::OK),
         Format::Json => print_partitions(&outputs, |_, it: &DeployOutput| it.text(), options),
     }
+}
+
+/// Begins the deployment at a partition.
+async fn placed<'a>(
+    first: &Deployment<'a>,
+    cluster: &'a GlobalArgs,
+    code: &[u8],
+    mode: Mode,
+) -> Result<Deployment<'a>> {
+    first.for_cluster(cluster).with_place(cluster.place().as_ref(), code, mode).await
 }
 
 /// Refuses a cluster that the file has twice, under different addresses.
@@ -125,7 +136,7 @@ async fn check_all(
     let (mut expected, mut to_try) = (Vec::new(), Vec::new());
     for cluster in clusters {
         let check = async {
-            let mut deployment = first.for_cluster(cluster);
+            let mut deployment = placed(first, cluster, code, mode).await?;
             let before = active_before(&mut deployment, code).await?;
             if before.active != hash {
                 deployment.check_only(code, mode, before.active.clone()).await?;
@@ -138,7 +149,8 @@ async fn check_all(
     }
     let trials = to_try.iter().map(|&cluster| {
         on_cluster(cluster, async move {
-            let report = dry_run::request(first.for_cluster(cluster), code, mode).await?;
+            let deployment = placed(first, cluster, code, mode).await?;
+            let report = dry_run::request(deployment, code, mode).await?;
             // A migration may take longer than a dry run, and the operator may want other answers.
             let problem = dry_run::migration_problem(&report);
             problem.filter(|it| it.slug() != Slug::ModuleDryRunUnfinished).map_or(Ok(()), Err)
@@ -158,7 +170,9 @@ async fn dry_runs(
     clusters: &[GlobalArgs],
     options: &GlobalArgs,
 ) -> Result {
-    let request = |it| dry_run::request(first.for_cluster(it), code, args.mode.into());
+    let mode = Mode::from(args.mode);
+    let request =
+        async |it| dry_run::request(placed(first, it, code, mode).await?, code, mode).await;
     let reports = try_join_all(clusters.iter().map(|it| on_cluster(it, request(it)))).await?;
     let text = |number, it: &_| format!("partition {number}\n{}\n", dry_run::format_report(it));
     print_partitions(&reports, text, options)?;
