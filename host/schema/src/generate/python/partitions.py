@@ -39,7 +39,7 @@ def _places(
 def _partition_of_key(key: str | int, count: int) -> int:
     """Returns a number from 1 to `count`: FNV-1a, then the finalizer of MurmurHash3."""
     if not isinstance(key, (str, int)):
-        raise TypeError("a key is a string or an integer")
+        raise ValueError("a key is a string or an integer")
     state = 0x811C9DC5
     for byte in key.encode(errors="replace").lower() if isinstance(key, str) else b"%d" % key:
         state = (state ^ byte) * 0x01000193 & 0xFFFFFFFF

@@ -21,8 +21,8 @@ def failure(call: Callable[[], object]) -> str:
         call()
     except QuorateError as error:
         return error.type
-    except (TypeError, ValueError) as error:
-        return type(error).__name__
+    except ValueError:
+        return "ValueError"
     return "none"
 
 
@@ -49,5 +49,5 @@ assert failure(lambda: Keys(partitions=url)) == "ValueError"
 assert [it.reset() for it in Keys(partitions=urls(2)).partitions()] == ["p1: 1 of 2", "p2: 2 of 2"]
 assert failure(Keys(url).partitions) == failure(keys.partition(2).partitions) == "ValueError"
 assert failure(lambda: keys.partition(2).partition_of("a")) == "ValueError"
-assert failure(lambda: keys.partition_of(json.loads("1.5"))) == "TypeError"
+assert failure(lambda: keys.partition_of(json.loads("1.5"))) == "ValueError"
 assert Keys(f"{url}/alone").reset() == "alone: "
