@@ -88,6 +88,27 @@ async fn lost_disks_give_no_second_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn founders_without_data_listen_for_the_members_that_joined_later() {
+    for asked in [1, 3] {
+        let mut cluster = start(&[1, 2, 3], &[]).await;
+        form(&cluster, 1).await.unwrap();
+        cluster.wait_for_members(&[1, 2, 3]).await;
+        cluster.join(None).await;
+        cluster.join(None).await;
+        cluster.wait_for_members(&[1, 2, 3, 4, 5]).await;
+        for node in [1, 2, 3] {
+            cluster.kill_node(node).await;
+        }
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        for node in [1, 2, 3] {
+            cluster.start_node(node, MemoryDisk::new()).await;
+        }
+        let refusal = form(&cluster, asked).await.unwrap_err();
+        assert!(refusal.to_string().contains("as a member of a running cluster"), "{refusal}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn single_node_waits_too_and_listens_for_its_old_cluster() {
     let mut cluster = start(&[], &[]).await;
     cluster.try_start_node(1, MemoryDisk::new(), alone).await.unwrap();

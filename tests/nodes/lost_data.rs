@@ -115,6 +115,8 @@ async fn interrupted_restore_is_refused_until_it_is_repeated() {
 #[tokio::test(start_paused = true)]
 async fn old_nodes_do_not_return_beside_a_repaired_one() {
     let mut cluster = Cluster::start().await;
+    // Node 1 meets the others in its first rounds of calls.
+    tokio::time::sleep(std::time::Duration::from_secs(5)).await;
     let (survivor, lost) = (cluster.stop_node(3).await, cluster.stop_node(2).await);
     let inspected = Survivor::inspect(Arc::new(survivor.clone()), Driver::simulation(1003, 0));
     inspected.await.unwrap().begin_cluster().await.unwrap();
@@ -150,4 +152,22 @@ async fn copy_that_starts_together_with_its_original_stops() {
     cluster.network.heal();
     let (fault, _) = copy.fail().await;
     assert!(fault.needs_operator && fault.message.contains("another process"), "{fault}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_nodes_stop_if_the_repaired_one_starts_after_them() {
+    let mut cluster = Cluster::start().await;
+    let survivor = cluster.stop_node(3).await;
+    let inspected = Survivor::inspect(Arc::new(survivor.clone()), Driver::simulation(1003, 0));
+    inspected.await.unwrap().begin_cluster().await.unwrap();
+    for node in [1, 2] {
+        let disk = cluster.stop_node(node).await;
+        cluster.start_node(node, disk).await;
+    }
+    cluster.start_node(3, survivor).await;
+    for node in [1, 2] {
+        let (fault, _) = cluster.fail_node(node).await;
+        assert!(fault.needs_operator && fault.message.contains("has made node 3"), "{fault}");
+    }
+    wait_until("the repaired node serves", || cluster.hosts[&3].is_serving()).await;
 }

@@ -14,7 +14,7 @@ use quorate_raft::network::Transport;
 use quorate_raft::network::acknowledged::DurableLogEnd;
 use quorate_raft::network::peer_client::introduce;
 use quorate_raft::rpc::{Introduction, NodeName};
-use quorate_raft::types::NodeId;
+use quorate_raft::types::{Member, NodeId};
 use quorate_runtime::drive::Driver;
 use quorate_storage::log::{EntryKind, LogStore};
 use quorate_storage::state::StateStore;
@@ -112,7 +112,21 @@ pub(crate) async fn check_at_start(
     addresses.remove("");
     let answers = ask(driver, local_node, transport, addresses, settings.timing.election_min).await;
     check(local_node, log_end(log), &answers)?;
-    // Only `quorate repair quorum` takes a data directory to another cluster.
+    let Some(node) = repaired_member(local_node, &members, &answers) else { return Ok(()) };
+    // This node may be the repaired one. Then its log has a newer membership than its state.
+    let unapplied = log.read(state.applied().map_or(0, |last| last.index + 1)..u64::MAX).await?;
+    if unapplied.iter().any(|entry| entry.kind == EntryKind::Membership) {
+        return Ok(());
+    }
+    Err(StartError::Superseded { node })
+}
+
+/// Returns one of `members` that answers for another cluster. Only `quorate repair quorum` takes a data directory there.
+pub(crate) fn repaired_member(
+    local_node: &LocalNode,
+    members: &BTreeMap<NodeId, Member>,
+    answers: &Answers,
+) -> Option<NodeId> {
     let has_left = |answer: &&Introduction| {
         let NodeName { node, incarnation } = answer.name;
         let is_member = members.get(&node).is_some_and(|member| member.incarnation == incarnation);
@@ -120,11 +134,5 @@ pub(crate) async fn check_at_start(
             && node != local_node.name().node
             && ![[0; 16], local_node.cluster()].contains(&answer.cluster)
     };
-    let Some(other) = answers.values().find(has_left) else { return Ok(()) };
-    // This node may be the repaired one. Then its log has a newer membership than its state.
-    let unapplied = log.read(state.applied().map_or(0, |last| last.index + 1)..u64::MAX).await?;
-    if unapplied.iter().any(|entry| entry.kind == EntryKind::Membership) {
-        return Ok(());
-    }
-    Err(StartError::Superseded { node: other.name.node })
+    answers.values().find(has_left).map(|answer| answer.name.node)
 }

@@ -3,6 +3,7 @@
 //! A node always tells the others its addresses, because its own copy of the membership may be old. Their
 //! answers show if it was removed, if it has a twin, and if another cluster uses the addresses of this one.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -26,11 +27,13 @@ pub(crate) struct Contact {
     announced: AnnouncedAddresses,
     /// Other addresses that this node has had in the membership. A twin would run there.
     former_addresses: Addresses,
+    /// The members that have answered for this cluster since this node started.
+    met: BTreeSet<NodeId>,
 }
 
 impl Contact {
     pub(crate) fn new(node: NodeContext, announced: AnnouncedAddresses) -> Self {
-        Self { node, announced, former_addresses: Addresses::new() }
+        Self { node, announced, former_addresses: Addresses::new(), met: BTreeSet::new() }
     }
 
     pub(crate) async fn run(mut self) {
@@ -50,7 +53,16 @@ impl Contact {
         // This process may have several addresses.
         answers.retain(|_, answer| answer.name != own || answer.client != settings.member.client);
         let reached = answers.values().filter(|answer| answer.cluster == cluster);
-        *self.node.health_signs.reached.lock() = reached.map(|answer| answer.name.node).collect();
+        let reached: BTreeSet<_> = reached.map(|answer| answer.name.node).collect();
+        self.met.extend(&reached);
+        *self.node.health_signs.reached.lock() = reached;
+        // The check at the start misses a member that starts at the same time, or later. A repair beside nodes that
+        // have run all the time may be a mistake, so it only counts as a sighting.
+        let mut unmet = self.node.consensus.members();
+        unmet.retain(|node, _| !self.met.contains(node));
+        if let Some(node) = stale_data_check::repaired_member(local_node, &unmet, &answers) {
+            return Err(StartError::Superseded { node });
+        }
         self.announce(&answers).await;
         let members = self.node.consensus.members().into_iter().map(|(id, it)| (it.raft, id));
         for (address, member) in members.chain(self.empty_seats()) {

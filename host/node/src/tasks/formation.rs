@@ -49,7 +49,8 @@ pub struct Formation {
     genesis: Arc<Genesis>,
     /// Hash of this node's table `[genesis]`. It must be the same on all nodes.
     pub(crate) genesis_hash: [u8; 32],
-    /// A node without peers forms no cluster before this time.
+    /// Members that are not among the peers have called by this time. A command, or a node without peers, forms no
+    /// cluster earlier.
     listens_until: Instant,
     is_admitted: Arc<watch::Sender<bool>>,
 }
@@ -213,9 +214,7 @@ impl Formation {
     /// Does the part of the node with the lowest id in [`Formation::command`].
     pub(crate) async fn obey(&self) -> Result<(), Obstacle> {
         let driver = &self.node.driver;
-        if self.is_alone() {
-            driver.sleep(self.listens_until.saturating_duration_since(driver.now())).await;
-        }
+        driver.sleep(self.listens_until.saturating_duration_since(driver.now())).await;
         if self.is_formed().await { Ok(()) } else { self.round(Cause::Command).await }
     }
 
