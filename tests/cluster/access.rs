@@ -213,6 +213,26 @@ async fn certificate_of_an_operator_ends_with_its_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn certificate_without_a_key_ends_with_the_older_of_two_lines() {
+    let cluster = start(1).await;
+    let keys = cluster.folder().join("keys");
+    let mut lines = String::new();
+    for folder in ["old", "new"] {
+        succeeded(run(&cluster, "identity operator keys alice"));
+        let clients = fs::read_to_string(keys.join("clients")).unwrap();
+        lines += &format!("{}\n", clients.lines().last().unwrap());
+        succeeded(run(&cluster, "identity remove keys alice"));
+        fs::rename(keys.join("alice"), cluster.folder().join(folder)).unwrap();
+    }
+    fs::write(cluster.folder().join("lines"), lines).unwrap();
+    succeeded(run(&cluster, "access import lines"));
+    let list = format!("access list --via {}", cluster.admin_address(NodeId(1)));
+    succeeded(run_as(&cluster, "old", &list));
+    succeeded(run(&cluster, "access revoke alice --old-key"));
+    assert_fails(&run_as(&cluster, "old", &list), 1, &["not-allowed"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn operators_who_race_lose_no_change_and_no_key() {
     let cluster = start(1).await;
     let names = ["a", "b", "c", "d"].map(|name| format!("access add {name} --out {name}"));

@@ -40,8 +40,9 @@ export function openClients(main, cluster) {
   const content = create("div");
   main.append(heading("Clients", soft(prose("`quorate access` changes them"))), content);
   return async () => {
+    const path = cluster.leader ? "/v1/access" : "/v1/access?stale=true";
     /** @type {Access | null} */
-    const access = await getFromNode(cluster.readerId(), "/v1/access").catch((error) => {
+    const access = await getFromNode(cluster.readerId(), path).catch((error) => {
       if (hasCode(error, "access-refused")) return null;
       throw error;
     });
@@ -52,6 +53,7 @@ export function openClients(main, cluster) {
     const fileOnly = "The node has `security.file-only`, and admits only its file `clients`.";
     update(content, [
       access["file-only"] && notice("warning", prose(fileOnly)),
+      path.includes("stale") && notice("warning", prose("No node leads, so this list may be old.")),
       panel(keysView(access)),
       heading("Revoked"),
       panel(revokedView(access)),

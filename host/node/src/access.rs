@@ -24,6 +24,10 @@ pub fn admitted(file: &[ClientKey], list: &AccessList) -> Vec<ClientKey> {
     lines.chain(&list.keys).cloned().collect()
 }
 
+pub(crate) fn revoked_names(list: &AccessList) -> BTreeSet<String> {
+    list.revoked.iter().map(|key| key.name.clone()).collect()
+}
+
 /// Describes keys for operators, sorted by name.
 pub fn describe(keys: &[ClientKey]) -> Vec<KeyInfo> {
     let describe = |client: &ClientKey| {
@@ -62,14 +66,17 @@ impl Certificate {
         Self { name: name.to_owned(), key: names.iter().find(is_key).cloned() }
     }
 
-    /// A name can be rotated or used again. The certificate of its former holder must not count then.
-    pub(crate) fn belongs_to(&self, client: &ClientKey) -> bool {
+    /// A name can be rotated or used again. The certificate of its former holder must not count then. A certificate
+    /// without a key may be that of any key of its name, so it ends with the first revocation.
+    pub(crate) fn belongs_to(&self, client: &ClientKey, revoked_names: &BTreeSet<String>) -> bool {
         use Rights::*;
         client.name == self.name
             && match (client.rights, &self.key) {
                 (Client | QueryOnly, _) | (Operator | Viewer | Backup, None) => false,
                 (_, Some(key)) => *key == certified_key(&client.key),
-                (FileCommandQuery | FileCommand | FileQuery | FileBackup, None) => true,
+                (FileCommandQuery | FileCommand | FileQuery | FileBackup, None) => {
+                    !revoked_names.contains(&self.name)
+                }
             }
     }
 }
@@ -139,9 +146,12 @@ impl ProposedChange<'_> {
         if let Some(lost) = present.iter().find(|it| !intended.contains(&(&it.name, it.key))) {
             return Err(AccessRefusal::KeyLost(lost.name.clone()));
         }
+        let revoked = revoked_names(after);
         match self.keeps {
             Some(own)
-                if !remaining.iter().any(|it| own.belongs_to(it) && it.rights.may_command()) =>
+                if !remaining
+                    .iter()
+                    .any(|it| own.belongs_to(it, &revoked) && it.rights.may_command()) =>
             {
                 Err(AccessRefusal::LockedOut(own.name.clone()))
             }

@@ -23,7 +23,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio::sync::watch;
 
-use crate::access::admitted;
+use crate::access::{admitted, revoked_names};
 
 /// Certificate authorities of the cluster.
 pub const AUTHORITIES: &str = "ca.crt";
@@ -85,6 +85,8 @@ pub struct CurveAccess {
     pub cluster_keys: Vec<SecretKey>,
     /// Clients that may connect. A client can have several keys.
     pub clients: BTreeMap<PublicKey, ClientKey>,
+    /// The names of which a key was revoked.
+    pub(crate) revoked_names: BTreeSet<String>,
     /// Version of the replicated list. While it is `None`, `clients` has only the file, and callers must wait.
     pub version: Option<u64>,
 }
@@ -96,6 +98,7 @@ impl CurveAccess {
         Self {
             cluster_keys: files.cluster_keys.clone(),
             clients: clients.into_iter().map(|it| (PublicKey::from_bytes(it.key), it)).collect(),
+            revoked_names: list.map(revoked_names).unwrap_or_default(),
             version: list.map(|list| list.version),
         }
     }

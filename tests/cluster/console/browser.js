@@ -216,6 +216,9 @@ async function clients(page) {
   await row("billing").waitFor({ state: "detached" });
   await see(/^billing$/);
   await picture(page, "clients");
+  for (const id of ["1", "2"]) await cluster("kill", id);
+  await see("this list may be old");
+  await see(/^billing$/);
 }
 
 async function pages(page) {

@@ -81,9 +81,6 @@ async fn read(admin: AdminClient) -> Result<AccessInfo, RequestError> {
         RequestError::Refused(status, mut error) => {
             if is_too_old(&error) {
                 error.message = format!("the leader at {} has no list of clients", admin.address);
-            } else if error.known_code() == Some(ErrorCode::NoLeader) {
-                // Waits for the election, as a change does.
-                error.code = ErrorCode::NotLeader.as_str().to_owned();
             }
             RequestError::Refused(status, error)
         }
@@ -135,6 +132,9 @@ async fn wait_for(node: &AdminAddress, list: &AccessInfo, deadline: Instant) -> 
 fn lack(status: &Status, id: u64, list: &AccessInfo) -> Option<String> {
     if status.node_id != id || status.cluster_id.as_ref() != Some(&list.cluster_id) {
         return Some("is starting, or another node has its address".to_owned());
+    }
+    if let Some(sighting) = &status.other_cluster {
+        return Some(format!("{sighting}; that cluster has a list of its own"));
     }
     match status.access_version {
         Some(version) if version >= list.version => None,

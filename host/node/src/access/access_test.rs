@@ -63,8 +63,15 @@ fn certificate_of_a_former_holder_does_not_count() {
         (key("alice", 5, Rights::Client), [false, false]),
         (key("bob", 5, Rights::Operator), [false, false]),
     ] {
-        assert_eq!([&old, &tied].map(|it| it.belongs_to(&listed)), expected, "{listed:?}");
+        assert_eq!(
+            [&old, &tied].map(|it| it.belongs_to(&listed, &BTreeSet::new())),
+            expected,
+            "{listed:?}"
+        );
     }
+    let second_line = key("alice", 5, Rights::FileCommandQuery);
+    let revoked = ["alice".to_owned()].into();
+    assert_eq!([&old, &tied].map(|it| it.belongs_to(&second_line, &revoked)), [false, true]);
     assert_eq!(Certificate::new("key-a", &["key-a.admin".to_owned()]).key, None);
 }
 

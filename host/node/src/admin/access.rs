@@ -83,11 +83,8 @@ impl Operator {
     /// so it never gives more than the list.
     fn is_listed(&self, right: fn(&ClientKey) -> bool) -> bool {
         self.access.as_ref().is_none_or(|access| {
-            access
-                .borrow()
-                .clients
-                .values()
-                .any(|client| self.certificate.belongs_to(client) && right(client))
+            let CurveAccess { clients, revoked_names, .. } = &**access.borrow();
+            clients.values().any(|it| self.certificate.belongs_to(it, revoked_names) && right(it))
         })
     }
 
@@ -99,7 +96,18 @@ impl Operator {
         {
             return Err(HttpError::not_running());
         }
+        let has_no_list = self.access.as_ref().is_some_and(|it| it.borrow().version == Some(0));
         let (message, hint) = match self.rights {
+            Rights::Everything | Rights::Read | Rights::Backup
+                if has_no_list && !self.is_listed(|_| true) =>
+            {
+                (
+                    format!(
+                        "{name} is not in the list of clients and operators: this node has only its file `clients`"
+                    ),
+                    "a node that has lost its data knows nobody from `quorate access`; its log says what it waits for",
+                )
+            }
             Rights::Everything | Rights::Read | Rights::Backup if !self.is_listed(|_| true) => (
                 format!("{name} is not in the list of clients and operators"),
                 "another operator can look with `quorate access list`",
