@@ -192,12 +192,14 @@ async fn removed_node_stays_out_until_its_seat_is_opened() {
     assert_waits(&cluster, 3, "`quorate cluster seat open 3`").await;
 
     let members = cluster.hosts[&1].group.members().clone();
+    assert_eq!(members.closed_seats(), [3]);
     assert_eq!(members.open_seat(2).await.unwrap_err().code(), "seat-taken");
     assert_eq!(members.open_seat(1000).await.unwrap_err().code(), "invalid-request");
     for _ in 0..2 {
         assert_eq!(members.open_seat(3).await.unwrap().node_id, 1003);
     }
     take_seat(&mut cluster, 3).await;
+    assert!(members.closed_seats().is_empty());
     cluster.wait_for_members(&[1, 2, 1003]).await;
 }
 

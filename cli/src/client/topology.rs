@@ -140,7 +140,8 @@ async fn discover_until(
         let text = "no node knows a member, so the cluster is not formed yet";
         return Err(CliError::new(Exit::UNREACHABLE, Slug::NoLeader, text)
             .hint("a new cluster forms when all configured nodes have started. With cluster.form = false,\n\
-                   it also needs `quorate cluster form`"));
+                   it also needs `quorate cluster form`. If there was a cluster, its data is missing: do not form\n\
+                   an empty one, and see docs/recovery.md"));
     }
     Ok(DiscoveredTopology { topology, answers, results })
 }

@@ -66,6 +66,9 @@ pub struct Status {
     /// A warning that another cluster uses addresses of this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_cluster: Option<String>,
+    /// The seats whose nodes this leader has refused recently, because no operator has opened them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub closed_seats: Vec<u64>,
     /// A warning that the disk is nearly full, or full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<String>,

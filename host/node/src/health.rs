@@ -3,7 +3,7 @@
 //! Raft remembers a leader until it elects the next one, which never happens without a majority. So the
 //! verdict comes only from recent contact.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use quorate_raft::NotLeader;
 use quorate_raft::network::other_cluster::Sighting;
 use quorate_raft::network::peer_client::ask_read_index;
 use quorate_raft::types::NodeId;
+use quorate_runtime::drive::Instant;
 use tokio::sync::watch;
 
 use crate::context::NodeContext;
@@ -38,6 +39,8 @@ pub(crate) struct HealthSigns {
     pub(crate) reached: Mutex<BTreeSet<NodeId>>,
     /// The reason why this node belongs to no cluster yet.
     pub(crate) obstacle: Mutex<Option<String>>,
+    /// The last time at which a node asked this leader for each seat that is not open.
+    pub(crate) closed_seats: Mutex<BTreeMap<u64, Instant>>,
     /// The cluster has as many sessions as its limit allows.
     pub(crate) has_sessions_max: AtomicBool,
     /// The problem of the verdict, if the node has lacked a majority for a while.

@@ -299,7 +299,10 @@ fn notes(status: &Status) -> impl Iterator<Item = String> {
     let drained =
         status.drained.then_some("drained, until `quorate cluster drain --off` or a restart");
     let notes = drained.into_iter().chain(status.certificate.as_deref());
-    notes.map(|note| format!("node {}: {note}", status.node_id))
+    let waiting =
+        |seat| format!("seat {seat}: a node waits for `quorate cluster seat open {seat}`");
+    let seats = status.closed_seats.iter().map(waiting);
+    notes.map(|note| format!("node {}: {note}", status.node_id)).chain(seats)
 }
 
 /// A note about a seat names its nodes itself.

@@ -130,10 +130,16 @@ impl Restore {
             let text = format!(
                 "cannot restore {what}: this is not node {first}, the first in [cluster.peers]"
             );
-            return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(format!(
-                "restore on one host only: on node {first}, or here with only this host in \
-                 [cluster.peers]. Then add the others with `quorate cluster token`"
-            )));
+            let hint = match config.node.seat {
+                Some(_) => format!(
+                    "restore only in seat {first}. Then admit the others with `quorate cluster seat open`"
+                ),
+                None => format!(
+                    "restore on one host only: on node {first}, or here with only this host in \
+                     [cluster.peers]. Then add the others with `quorate cluster token`"
+                ),
+            };
+            return Err(CliError::new(Exit::REFUSED, Slug::RecoveryRefused, text).hint(hint));
         }
         let disk = FileDisk::open(&config.node.data_dir);
         let disk = disk.map_err(|error| refused(&what, Slug::RecoveryRefused, &error))?;
@@ -241,7 +247,7 @@ impl RestoredAccess {
         if self.kept {
             return format!(
                 "It has the list of clients of that time, with keys that may have been revoked since.\n\
-                 Revoke them again, or restore with --without-access.\n{keys}\n"
+                 Revoke them again. --without-access admits the whole file `clients` instead.\n{keys}\n"
             );
         }
         let mut text = format!(

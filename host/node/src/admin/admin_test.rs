@@ -95,7 +95,7 @@ async fn a_starting_node_answers_operators() {
     let (status, text) = get(&server, "/readyz").await;
     assert_eq!(status, "503 Service Unavailable");
     assert_eq!(text, "[-]leader failed: the node is still starting\nnot ready\n");
-    assert_eq!(get(&server, "/readyz?exclude=leader").await.1, text);
+    assert_eq!(get(&server, "/readyz?exclude=leader&exclude=vote").await.1, text);
     let (_, text) = get(&server, "/metrics").await;
     assert!(text.contains("quorate_server_is_leader 0\n") && text.ends_with("# EOF\n"));
 

@@ -14,7 +14,6 @@ use quorate_raft::machine::consistency_checks::ConsistencyStatus;
 use quorate_raft::membership::Voters;
 use quorate_raft::{RaftRole, types};
 use quorate_runtime::build::BuildInfo;
-use serde::Deserialize;
 
 use super::request::Params;
 use super::state::{Admin, AdminState};
@@ -30,21 +29,17 @@ pub(super) async fn status(admin: Admin) -> Json<Status> {
     Json(admin.status())
 }
 
-#[derive(Deserialize)]
-pub(super) struct ReadyParams {
-    verbose: Option<String>,
-    /// Name of a check that does not count.
-    exclude: Option<String>,
-}
-
+/// Each parameter `exclude` names a check that does not count.
 pub(super) async fn readyz(
     admin: Admin,
-    Params(params): Params<ReadyParams>,
+    Params(params): Params<Vec<(String, String)>>,
 ) -> (StatusCode, String) {
-    let is_verbose = params.verbose.is_some();
+    let is_verbose = params.iter().any(|(name, _)| name == "verbose");
+    let is_excluded =
+        |check: &str| params.iter().any(|(name, it)| name == "exclude" && it == check);
     let mut checks = admin.checks().await;
     // The only check of a starting node is `leader`.
-    checks.retain(|check| check.name == "leader" || params.exclude.as_deref() != Some(check.name));
+    checks.retain(|check| check.name == "leader" || !is_excluded(check.name));
     let (status, text) = readiness(&checks, is_verbose);
     if !is_verbose {
         return (status, text);
@@ -120,6 +115,7 @@ impl AdminState {
             identity: self.identity_problem(),
             users: self.http.get().and_then(|api| api.upgrade()?.users_problem()),
             other_cluster: None,
+            closed_seats: Vec::new(),
             disk: None,
             certificate: self.certificate_warning(),
             consistency_check: consistency_check(&self.apply_status),
@@ -206,6 +202,7 @@ fn fill(status: &mut Status, group: &RaftGroup) {
     status.health = Some(health);
     status.drained = *group.members().is_drained.borrow();
     status.other_cluster = group.other_cluster().map(|sighting| sighting.to_string());
+    status.closed_seats = group.members().closed_seats();
     status.term = raft.term;
     status.last_log_index = raft.last_log_index.unwrap_or(0);
     status.committed_index = raft.committed_index.unwrap_or(0);

@@ -8,7 +8,7 @@ use quorate_runtime::drive::Driver;
 
 use super::error::StartError;
 use super::genesis::genesis;
-use crate::config::{Config, Http, Users};
+use crate::config::{Cluster, Config, Http, Users};
 use crate::identity::{self, IdentityError};
 
 /// Reads the files that a start reads, except the data, which a running node has locked. Changes nothing.
@@ -58,6 +58,11 @@ pub(super) fn ineffective_settings(config: &Config) -> Vec<String> {
         (
             config.security.file_only && !has_identity,
             "security.file-only has no effect without security.identity",
+        ),
+        (
+            config.node.seat.is_some_and(|seat| seat > 1)
+                && config.cluster.peers == Cluster::default().peers,
+            "node.seat has no effect without [cluster.peers]: after a lost disk, the node would not find its cluster",
         ),
         (
             listen.insecure && has_identity,
@@ -157,6 +162,13 @@ mod tests {
         assert!(ends.iter().all(|end| !is_origin(&format!("https://{end}"))));
         let others = ["shop.example", "*", "https://", "https://a:b", "https://a,b", "https://a@b"];
         assert!(others.iter().all(|other| !is_origin(other)));
+    }
+
+    #[test]
+    fn seat_without_peers_is_noticed() {
+        let mut config = Config::default();
+        config.node.seat = Some(4);
+        assert!(ineffective_settings(&config).concat().contains("without [cluster.peers]"));
     }
 
     #[test]

@@ -83,8 +83,8 @@ pub enum StartError {
     /// The cluster goes on without this node.
     #[error(
         "this node was removed from the cluster. To use the host again, start it with an empty data \
-         directory and a token of `quorate cluster token`. A node in a seat needs \
-         `quorate cluster seat open` in place of the token"
+         directory and a token of `quorate cluster token`. A node in a seat needs no token, and says if \
+         it needs `quorate cluster seat open`. If another data directory has taken its seat, put that one back"
     )]
     Removed,
     /// A member has begun a new cluster with its data.

@@ -50,6 +50,13 @@ fn changed(change: impl FnOnce(&mut [Status; 3])) -> ClusterReport {
 }
 
 #[test]
+fn node_in_a_closed_seat_is_named() {
+    let leader = Status { closed_seats: vec![4], ..status(1) };
+    let report = report([leader, status(2), status(3)], &[], Ok(Vec::new()));
+    assert_eq!(report.notes, ["seat 4: a node waits for `quorate cluster seat open 4`"]);
+}
+
+#[test]
 fn table_has_a_row_for_each_node() {
     let drained = Status { drained: true, commit: Some("0a1b2c3".to_owned()), ..status(2) };
     let report = report([status(1), drained], &[3], Ok(Vec::new()));

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_admin_api::Health;
@@ -24,6 +25,9 @@ use crate::tasks::level_upgrade::LevelUpgrader;
 
 /// The key of a planned member that needs no token. Its certificate proves the seat.
 pub(super) const SEAT_KEY: [u8; 32] = [0xff; 32];
+
+/// A waiting node asks for its seat again within this time.
+const ASKS_AGAIN: Duration = Duration::from_secs(10);
 
 const CHANGING: &str = "the members of the cluster are being changed";
 
@@ -81,6 +85,14 @@ impl Members {
         SeatAnswer::NoLeader { reason }
     }
 
+    /// Returns the seats in which a node waits for `quorate cluster seat open`.
+    pub fn closed_seats(&self) -> Vec<u64> {
+        let (now, asked) = (self.node.driver.now(), self.node.health_signs.closed_seats.lock());
+        let recent =
+            asked.iter().filter(|(_, at)| now.saturating_duration_since(**at) < ASKS_AGAIN);
+        recent.map(|(seat, _)| *seat).collect()
+    }
+
     /// Returns the id of the data directory, or the reason why its node must ask again later.
     async fn admit(&self, request: SeatRequest) -> Result<NodeId, String> {
         let SeatRequest { seat, member, cluster_name } = request;
@@ -118,12 +130,14 @@ impl Members {
         let node = match reservation(&plan, &membership.members, seat).filter(is_valid) {
             Some(node) => node,
             None if occupants.is_empty() => {
+                self.node.health_signs.closed_seats.lock().insert(seat, self.node.driver.now());
                 return Err(format!(
                     "the seat is not open. `quorate cluster seat open {seat}` admits this node"
                 ));
             }
             None => self.plan_replacement(plan, &membership, seat).await?,
         };
+        self.node.health_signs.closed_seats.lock().remove(&seat);
         tracing::info!(seat, node, address = member.raft, "a new node takes its seat");
         let add = MembershipChange::SetMembers(BTreeMap::from([(node, member)]));
         consensus.change_membership(&membership, add).await?;
