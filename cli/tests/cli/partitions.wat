@@ -41,10 +41,10 @@
 
   ;; Stores its argument, if it has one.
   (func (export "quorate_init") (param $input i32) (param $length i32) (result i64)
-    (if (i32.gt_u (local.get $length) (i32.const 54))
+    (if (i32.gt_u (local.get $length) (i32.const 62))
       (then
         (call $put (i32.const 48) (i32.const 9)
-          (i32.add (local.get $input) (i32.const 54)) (i32.sub (local.get $length) (i32.const 54)))))
+          (i32.add (local.get $input) (i32.const 62)) (i32.sub (local.get $length) (i32.const 62)))))
     (i64.const 1))
 
   ;; Fails if the count is 1.
