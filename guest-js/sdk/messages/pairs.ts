@@ -108,6 +108,7 @@ function pop(pair: Pair, message: Queued, isRefused: boolean): void {
   pair.skip = Math.max(pair.skip - 1, 0);
   pair.return = Math.max(pair.return - 1, 0);
   pair.stopped = null;
+  pair.found = null;
 }
 
 /** Removes the first message, after the handler has got its refusal. Returns false if that stops the pair. */

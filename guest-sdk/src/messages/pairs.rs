@@ -111,7 +111,7 @@ impl Pair {
         self.waiting -= 1;
         self.skip = self.skip.saturating_sub(1);
         self.give_back = self.give_back.saturating_sub(1);
-        self.stopped = None;
+        (self.stopped, self.found) = (None, None);
         Ok(())
     }
 

@@ -165,6 +165,12 @@ impl World {
         pair
     }
 
+    fn return_without_receiver(&mut self, up_to: u64) {
+        let give_up = json!({ "service": "billing", "partition": 1, "up-to": up_to, "without-receiver": true });
+        let shop = self.services.partition(&self.shop, 1);
+        command(shop, &json!({ "quorate.return": give_up })).unwrap();
+    }
+
     fn charged(&mut self, partition: u32) -> Vec<u64> {
         amounts(self.services.partition(&self.billing, partition).charges())
     }
@@ -302,9 +308,7 @@ fn receiver_that_has_taken_a_returned_message_takes_none_twice() {
         let unacknowledged = world.services.back_up(&world.shop, 1);
         world.carry(&[]);
         world.services.restore(&unacknowledged);
-        let give_up = json!({ "service": "billing", "partition": 1, "up-to": up_to, "without-receiver": true });
-        command(world.services.partition(&world.shop, 1), &json!({ "quorate.return": give_up }))
-            .unwrap();
+        world.return_without_receiver(up_to);
         let pair =
             world.stops(&format!("messages 2 to {up_to} were given up without the receiver"));
         assert!(!pair.reason.contains("restored"), "{pair}");
@@ -312,6 +316,24 @@ fn receiver_that_has_taken_a_returned_message_takes_none_twice() {
         world.carry(&[6]);
         assert_eq!((world.charged(1), &world.refunded()[..]), (vec![1, 2, 3, 6], refunded));
     }
+}
+
+#[test]
+fn resume_waits_for_a_new_comparison_after_more_messages_are_returned() {
+    let mut world = World::new(0);
+    world.carry(&[1]);
+    world.buy(&[2, 3, 4]);
+    let unacknowledged = world.services.back_up(&world.shop, 1);
+    world.carry(&[]);
+    world.services.restore(&unacknowledged);
+    world.return_without_receiver(2);
+    let pair = world.stops("the receiver is back");
+    world.return_without_receiver(3);
+    assert_eq!(code(world.services.resume(&pair)), Error::WRONG_PAIR_STATE);
+    world.stops("the messages 2 to 3 were given up");
+    world.services.resume(&pair).unwrap();
+    world.carry(&[]);
+    assert_eq!((world.charged(1), world.refunded()), (vec![1, 2, 3, 4], vec![2, 3]));
 }
 
 #[test]
