@@ -31,9 +31,13 @@ struct Operation {
 }
 
 impl Operation {
-    /// Returns true if the operation would get too high an answer, from this value of the total on.
-    fn is_passed_by(&self, value: u64) -> bool {
-        self.answer.is_some_and(|answer| self.effect.apply(value).1 > answer)
+    /// Returns the total before an operation with an answer.
+    fn total_before(&self) -> Option<u64> {
+        Some(self.answer?.saturating_sub(self.effect.apply(0).0))
+    }
+
+    fn unknown_amount(&self) -> Option<u64> {
+        self.answer.is_none().then(|| self.effect.apply(0).0)
     }
 }
 
@@ -135,11 +139,21 @@ fn search(operations: &[Operation]) -> Option<bool> {
         // The next operation must have started before any other one ended.
         let returned = left().map(|at| operations[at].returned).min();
         let returned = returned.expect("operations are left");
-        // Without this, the search tries all subsets of the additions whose outcome is unknown.
-        if only_grows && left().any(|at| operations[at].is_passed_by(prefix.value)) {
+        let started: Vec<_> = left().take_while(|at| operations[*at].invoked < returned).collect();
+        // Additions with an unknown outcome must fill the gap to the next known total. Their order does not matter, so
+        // the largest comes first. Without this, the search tries all their subsets.
+        let known = left().filter(|_| only_grows).filter_map(|at| operations[at].total_before());
+        let Some(gap) = known.min().unwrap_or(prefix.value).checked_sub(prefix.value) else {
             continue;
-        }
-        for at in left().take_while(|at| operations[*at].invoked < returned) {
+        };
+        let can_be_largest = |amount: u64| {
+            let amounts = started.iter().filter_map(|at| operations[*at].unknown_amount());
+            amount <= gap && amounts.filter(|it| *it <= amount).sum::<u64>() >= gap
+        };
+        for &at in &started {
+            if only_grows && !operations[at].unknown_amount().is_none_or(can_be_largest) {
+                continue;
+            }
             steps += 1;
             if steps > STEPS_MAX {
                 return None;
@@ -202,6 +216,17 @@ mod tests {
         let again = operation(Effect::Read, 6, 7, Some(0));
         assert_eq!(search(&[unknown, before, after, again]), Some(false));
         assert_eq!(search(&[unknown, before]), Some(true));
+    }
+
+    #[test]
+    fn many_small_unknown_additions_do_not_slow_the_search() {
+        let unknown = |amount| operation(Effect::Add(amount), 1, u64::MAX, None);
+        let mut operations: Vec<_> = (0..40).map(|it| unknown(100 + it * it)).collect();
+        operations.insert(0, unknown(1_000_000));
+        for (total, is_explained) in [(1_000_000 + 100 + 104, true), (1_000_001, false)] {
+            let read = operation(Effect::Read, 2, 3, Some(total));
+            assert_eq!(search(&[&operations[..], &[read]].concat()), Some(is_explained));
+        }
     }
 
     #[test]
