@@ -100,6 +100,26 @@ async fn drained_leader_that_is_cut_off_keeps_running() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn drained_leader_waits_until_its_only_successor_has_the_log() {
+    let mut cluster = Cluster::start().await;
+    cluster.make_leader(1).await;
+    cluster.network.isolate(2);
+    drop(cluster.create_session().await);
+    cluster.kill_node(3).await;
+    cluster.network.lose_calls(Some(Kind::AppendStream));
+    // Node 3 stops counting as answering, and the open stream of appends to node 2 ends.
+    sleep(Duration::from_secs(10)).await;
+    cluster.network.heal();
+    let members = cluster.hosts[&1].group.members().clone();
+    members.set_drained(true);
+    sleep(Duration::from_secs(20)).await;
+    assert!(!cluster.hosts[&1].has_failed());
+    assert_eq!(members.make_leader(2).await.unwrap_err().code(), "cannot-lead");
+    cluster.network.lose_calls(None);
+    assert_eq!(cluster.new_leader(1).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn election_does_not_count_as_a_lost_majority() {
     let mut cluster = Cluster::start().await;
     wait_until_healthy(&cluster).await;

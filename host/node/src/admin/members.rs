@@ -18,6 +18,7 @@ use super::request::JsonBody;
 use super::state::Admin;
 use crate::config::JoinToken;
 use crate::tasks::formation::Obstacle;
+use crate::tasks::leadership::up_to_date;
 use crate::tasks::members::{INVITATION_TIME, LAG_MAX, Members, seats};
 
 /// Largest number of nodes in a plan.
@@ -203,10 +204,13 @@ impl Members {
         if consensus.voter_reports().get(&node).is_some_and(|report| report.is_drained) {
             return refuse("is drained: `quorate cluster drain --off` ends that");
         }
-        if status.missing_entries(node) > LAG_MAX {
+        let successor = BTreeSet::from([node]);
+        if status.missing_entries(node) > LAG_MAX
+            || up_to_date(&self.node, &successor).await.is_empty()
+        {
             return refuse("lacks too many log entries: try again when it has copied them");
         }
-        self.transfer_to(&BTreeSet::from([node])).await.map_err(|problem| {
+        self.transfer_to(&successor).await.map_err(|problem| {
             HttpError::unavailable(ErrorCode::OutcomeUnknown, problem)
                 .hint("see `quorate cluster status`")
         })?;

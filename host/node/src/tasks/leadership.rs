@@ -1,5 +1,6 @@
 //! Transfers leadership to another node.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::state::Fault;
@@ -7,6 +8,9 @@ use quorate_raft::types::NodeId;
 
 use crate::context::NodeContext;
 use crate::health;
+
+/// Heartbeats in which a successor must copy the committed entries.
+const COPY_HEARTBEATS_MAX: u32 = 10;
 
 /// Transfers leadership to a fit node, if this one has too little disk space or is drained.
 pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
@@ -21,7 +25,11 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
     if fit.is_empty() || health::catch_up(node).await.is_err() {
         return;
     }
-    let may_lead = |peer| fit.contains_key(&peer);
+    let ready = up_to_date(node, &fit.into_keys().collect()).await;
+    if ready.is_empty() {
+        return;
+    }
+    let may_lead = |peer| ready.contains(&peer);
     if transfer(node, transfer_time(node), may_lead).await {
         tracing::info!("transferred leadership, because this node is drained or lacks disk space");
     } else {
@@ -29,6 +37,22 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
         let message = "this node should not lead, and no other node took over leadership";
         node.failure.set(Fault::new(message));
     }
+}
+
+/// Returns those `peers` that have all entries that are committed now. Waits briefly for the first one.
+///
+/// A node without them cannot win an election, and openraft never cancels a transfer to it.
+pub(crate) async fn up_to_date(node: &NodeContext, peers: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let committed = node.consensus.status().committed_index;
+    for _ in 0..COPY_HEARTBEATS_MAX {
+        let mut replicated = node.consensus.status().replicated;
+        replicated.retain(|peer, matched| peers.contains(peer) && *matched >= committed);
+        if !replicated.is_empty() {
+            return replicated.into_keys().collect();
+        }
+        node.driver.sleep(node.settings.timing.heartbeat).await;
+    }
+    BTreeSet::new()
 }
 
 /// Returns the usual time for a [`transfer`].

@@ -83,7 +83,9 @@ impl Members {
                 Ok(_) => Ok(()),
                 Err(error) => Err(error.to_string()),
             },
-            Step::TransferLeadership(successors) => self.transfer_to(&successors).await,
+            Step::TransferLeadership(successors) => {
+                self.transfer_to(&leadership::up_to_date(&self.node, &successors).await).await
+            }
         };
         if let Err(reason) = taken {
             tracing::warn!(reason, "the members were not changed; this will be tried again");
