@@ -377,18 +377,24 @@ impl Network {
 
     /// Waits until a message of this many bytes is delivered. Never returns if the message is lost.
     pub async fn deliver(&self, from: Party, to: Party, bytes: usize) {
-        self.wait(self.latency(from, to, bytes)).await;
-        if self.is_cut(from, to) || self.is_lost(from, to) {
+        if !self.arrives(from, to, bytes).await {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Like [`Self::deliver`], from a node to a raft address.
-    pub(super) async fn deliver_at(&self, from: u64, address: &str, bytes: usize) {
-        match self.node_at(address) {
-            Some(to) => self.deliver(Party::Node(from), Party::Node(to), bytes).await,
-            None => self.wait(REFUSAL_TIME).await,
-        }
+    /// Waits while a message of this many bytes is under way. Returns false if it is lost.
+    pub(super) async fn arrives(&self, from: Party, to: Party, bytes: usize) -> bool {
+        self.wait(self.latency(from, to, bytes)).await;
+        !self.is_cut(from, to) && !self.is_lost(from, to)
+    }
+
+    /// Like [`Self::arrives`], from a node to a raft address.
+    pub(super) async fn arrives_at(&self, from: u64, address: &str, bytes: usize) -> bool {
+        let Some(to) = self.node_at(address) else {
+            self.wait(REFUSAL_TIME).await;
+            return true;
+        };
+        self.arrives(Party::Node(from), Party::Node(to), bytes).await
     }
 
     async fn wait(&self, time: Duration) {

@@ -1,6 +1,6 @@
 //! Calls and streams between nodes in memory. A node serves them in its own tasks, which end with the node.
 
-use std::future::ready;
+use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,8 @@ use super::network::{Listener, Network, Party};
 
 /// Time limits of the TCP transport.
 const CONTROL_TIME: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Duration = Duration::from_secs(6);
+/// TCP has no such limit, as long as the peer shows signs of life.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(60);
 
 type Frames = BoxStream<'static, Bytes>;
@@ -68,8 +70,15 @@ impl MemoryLink {
         if self.network.loses_call(self.from, kind) {
             return Err(self.broken("lost"));
         }
-        self.network.deliver_at(self.from, &self.address, bytes).await;
+        if !self.network.arrives_at(self.from, &self.address, bytes).await {
+            return self.silence().await;
+        }
         self.listener()
+    }
+
+    /// Fails a call whose message is lost, as TCP does when no sign of life arrives.
+    async fn silence<T>(&self) -> Result<T, LinkError> {
+        self.within(SILENCE_MAX, pending()).await
     }
 
     /// Runs `work` in a task of the node `target`.
@@ -124,7 +133,9 @@ impl MemoryLink {
             return Err(self.broken("lost"));
         }
         let bytes = answer.as_ref().map_or(0, Bytes::len);
-        self.network.deliver(Party::Node(node), Party::Node(self.from), bytes).await;
+        if !self.network.arrives(Party::Node(node), Party::Node(self.from), bytes).await {
+            return self.silence().await;
+        }
         answer.map_err(|refused| self.broken(refused.reason))
     }
 
