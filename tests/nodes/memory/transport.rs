@@ -21,7 +21,7 @@ use super::network::{Listener, Network, Party};
 /// Time limits of the TCP transport.
 const CONTROL_TIME: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(6);
-/// TCP has no such limit, as long as the peer shows signs of life.
+/// Time limit of a snapshot call in memory. Over TCP, the call lasts as long as the peer shows signs of life.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(60);
 
 type Frames = BoxStream<'static, Bytes>;
@@ -76,7 +76,7 @@ impl MemoryLink {
         self.listener()
     }
 
-    /// Fails a call whose message is lost, as TCP does when no sign of life arrives.
+    /// Fails a call whose message is lost, as the TCP transport does when no sign of life arrives.
     async fn silence<T>(&self) -> Result<T, LinkError> {
         self.within(SILENCE_MAX, pending()).await
     }

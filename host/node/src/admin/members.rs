@@ -18,7 +18,7 @@ use super::request::JsonBody;
 use super::state::Admin;
 use crate::config::JoinToken;
 use crate::tasks::formation::Obstacle;
-use crate::tasks::leadership::up_to_date;
+use crate::tasks::leadership::wait_for_successors;
 use crate::tasks::members::{INVITATION_TIME, LAG_MAX, Members, seats};
 
 /// Largest number of nodes in a plan.
@@ -206,7 +206,7 @@ impl Members {
         }
         let successor = BTreeSet::from([node]);
         if status.missing_entries(node) > LAG_MAX
-            || up_to_date(&self.node, &successor).await.is_empty()
+            || wait_for_successors(&self.node, &successor).await.is_empty()
         {
             return refuse("lacks too many log entries: try again when it has copied them");
         }

@@ -9,7 +9,7 @@ use quorate_raft::types::NodeId;
 use crate::context::NodeContext;
 use crate::health;
 
-/// Heartbeats in which a successor must copy the committed entries.
+/// Time in which a successor must copy the committed entries, in heartbeat intervals.
 const COPY_HEARTBEATS_MAX: u32 = 10;
 
 /// Transfers leadership to a fit node, if this one has too little disk space or is drained.
@@ -25,7 +25,7 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
     if fit.is_empty() || health::catch_up(node).await.is_err() {
         return;
     }
-    let ready = up_to_date(node, &fit.into_keys().collect()).await;
+    let ready = wait_for_successors(node, &fit.into_keys().collect()).await;
     if ready.is_empty() {
         return;
     }
@@ -39,10 +39,14 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
     }
 }
 
-/// Returns those `peers` that have all entries that are committed now. Waits briefly for the first one.
+/// Waits until some of the `peers` have all entries that are committed now, and returns these peers.
+/// Returns an empty set after [`COPY_HEARTBEATS_MAX`].
 ///
-/// A node without them cannot win an election, and openraft never cancels a transfer to it.
-pub(crate) async fn up_to_date(node: &NodeContext, peers: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+/// A node that lacks a committed entry cannot win an election, and openraft never cancels a transfer to it.
+pub(crate) async fn wait_for_successors(
+    node: &NodeContext,
+    peers: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
     let committed = node.consensus.status().committed_index;
     for _ in 0..COPY_HEARTBEATS_MAX {
         let mut replicated = node.consensus.status().replicated;

@@ -84,7 +84,8 @@ impl Members {
                 Err(error) => Err(error.to_string()),
             },
             Step::TransferLeadership(successors) => {
-                self.transfer_to(&leadership::up_to_date(&self.node, &successors).await).await
+                let ready = leadership::wait_for_successors(&self.node, &successors).await;
+                self.transfer_to(&ready).await
             }
         };
         if let Err(reason) = taken {

@@ -31,11 +31,12 @@ struct Operation {
 }
 
 impl Operation {
-    /// Returns the total before an operation with an answer.
+    /// Returns the total before the operation, if its answer is known.
     fn total_before(&self) -> Option<u64> {
         Some(self.answer?.saturating_sub(self.effect.apply(0).0))
     }
 
+    /// Returns the amount that the operation adds, if its outcome is unknown.
     fn unknown_amount(&self) -> Option<u64> {
         self.answer.is_none().then(|| self.effect.apply(0).0)
     }
