@@ -44,7 +44,8 @@ fn help_is_a_result_and_no_error() {
 
 #[test]
 fn version() {
-    assert_eq!(run(&["--version"]), "$ quorate --version\nquorate 0.1.3\n--- exit 0\n\n");
+    let run = |arguments: &[&str]| run(arguments).replace(env!("CARGO_PKG_VERSION"), "VERSION");
+    assert_eq!(run(&["--version"]), "$ quorate --version\nquorate VERSION\n--- exit 0\n\n");
     golden!(
         run(&["version"]) + &run(&["version", "-o", "json"]) + &run(&["-o", "json", "version"])
     );

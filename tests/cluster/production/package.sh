@@ -2,7 +2,7 @@
 set -x
 # An image for containers has this file, which keeps packages from stopping services. A server has none.
 rm -f /usr/sbin/policy-rc.d
-dpkg -i quorate_0.1.3_amd64.deb
+dpkg -i quorate_0.1.*_amd64.deb
 quorate version
 man quorate-cluster-status | grep 'quorate cluster status -o json'
 systemd-analyze verify quorate.service quorate-backup.service quorate-backup-verify.timer
