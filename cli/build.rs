@@ -276,7 +276,7 @@ impl Embedder<'_> {
             let text = text.replace(&format!("    {name_option}\n"), "");
             let text = text.replace(&format!("{name_option} "), "").replace(&crate_name, "@crate@");
             // `quorate module build` writes the module to this path.
-            let text = text.replace(&format!("/../../prebuilt/{name}.wasm"), "/target/@name@.wasm");
+            let text = text.replace(&format!("/../prebuilt/{name}.wasm"), "/target/@name@.wasm");
             let included = self.write(&format!("{folder}/{file}"), &text);
             entries += &format!("        ({file:?}, {included}),\n");
         }

@@ -2,7 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed test panics")]
 
+mod collections;
 mod functions;
+#[path = "releases/main.rs"]
+mod releases;
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,5 @@
 //! Tests of the key-value store, natively and as WebAssembly.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 mod payloads;
 
 use quorate_guest::SessionId;
@@ -13,7 +11,7 @@ use quorate_sim::{End, Failure, Sim};
 
 quorate_sim::native_and_wasm!(
     Kv,
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../prebuilt/kv.wasm"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../prebuilt/kv.wasm"),
     [
         a_key_has_the_value_that_was_set_last_until_it_is_deleted,
         key_and_value_may_be_empty,

@@ -1,8 +1,7 @@
 //! Tests of the work queue, natively and as WebAssembly.
 
-#![allow(clippy::unwrap_used, reason = "tests")]
-
 mod assignment;
+mod documents;
 mod histories;
 mod limits;
 mod model;

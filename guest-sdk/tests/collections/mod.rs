@@ -1,7 +1,5 @@
 //! Collections after errors, upgrades and rollbacks, in modules that run in the simulator.
 
-#![allow(clippy::unwrap_used, reason = "a failed test panics")]
-
 mod conversions;
 mod data_check;
 mod exact_values;

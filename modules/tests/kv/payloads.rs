@@ -12,7 +12,7 @@ type Start = fn() -> Sim<Kv>;
 
 quorate_sim::native_and_wasm!(
     Kv,
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../prebuilt/kv.wasm"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../prebuilt/kv.wasm"),
     [
         zio_rafts_payloads_are_ours_byte_for_byte,
         a_zio_raft_client_sets_watches_and_gets,
@@ -25,7 +25,7 @@ quorate_sim::native_and_wasm!(
 
 /// Returns the bytes of a payload that zio-raft encoded.
 fn golden(name: &str) -> Vec<u8> {
-    let file = include_str!("../../../../../protocol/tests/golden/zio-raft-v1.json");
+    let file = include_str!("../../../protocol/tests/golden/zio-raft-v1.json");
     let file: serde_json::Value = serde_json::from_str(file).unwrap();
     unhex(file["kv"][name].as_str().unwrap())
 }

@@ -4,7 +4,7 @@ use quorate_guest::{Job, JobState};
 use quorate_module_work_queue::{Command, WorkQueue};
 use quorate_sim::End;
 
-use crate::support::{RESIZE, Rig, Start, WASM};
+use super::support::{RESIZE, Rig, Start, WASM};
 
 quorate_sim::native_and_wasm!(
     WorkQueue,

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::{Config, TestRunner};
 
-use crate::steps::{Coverage, Step, World, step};
+use super::steps::{Coverage, Step, World, step};
 use quorate_module_work_queue::WorkQueue;
 use quorate_sim::Sim;
 
@@ -23,7 +23,7 @@ fn queue_behaves_like_the_model() {
 #[ignore = "soak"]
 fn queue_in_webassembly_behaves_like_the_model() {
     compare(20, || {
-        Sim::wasm(concat!(env!("CARGO_MANIFEST_DIR"), "/../../prebuilt/work-queue.wasm")).unwrap()
+        Sim::wasm(concat!(env!("CARGO_MANIFEST_DIR"), "/../prebuilt/work-queue.wasm")).unwrap()
     });
 }
 

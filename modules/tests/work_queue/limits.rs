@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_guest::Error;
 use quorate_module_work_queue::{Query, RESULT_BYTES_MAX, WorkQueue, code};
 
-use crate::support::{RESIZE, Rig, Start, WASM, done, submission};
+use super::support::{RESIZE, Rig, Start, WASM, done, submission};
 
 quorate_sim::native_and_wasm!(
     WorkQueue,

@@ -7,7 +7,7 @@ use quorate_module_work_queue::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::support::{Start, WASM};
+use super::support::{Start, WASM};
 
 quorate_sim::native_and_wasm!(WorkQueue, WASM, [malformed_commands_are_errors]);
 

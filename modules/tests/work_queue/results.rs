@@ -5,7 +5,7 @@ use quorate_module_work_queue::{
     Command, JobResult, JobStatus, Query, RESULTS_MAX, Response, WorkQueue,
 };
 
-use crate::support::{Rig, Start, WASM, done};
+use super::support::{Rig, Start, WASM, done};
 
 quorate_sim::native_and_wasm!(
     WorkQueue,

@@ -9,7 +9,7 @@ use quorate_guest::{Error, JobState, SessionId};
 use quorate_module_work_queue::{Answer, Command, JobStatus, Query, Response, WorkQueue};
 use quorate_sim::{End, Sim};
 
-use crate::model::{Model, State};
+use super::model::{Model, State};
 
 const CAPABILITIES: [(&str, &str); 3] = [("resize", "v1"), ("resize", "v2"), ("crop", "v1")];
 

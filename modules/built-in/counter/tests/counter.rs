@@ -8,7 +8,7 @@ use quorate_sim::{PayloadKind, Sim};
 
 quorate_sim::native_and_wasm!(
     Counter,
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../../prebuilt/counter.wasm"),
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../prebuilt/counter.wasm"),
     [
         commands_answer_the_new_value_and_the_query_the_present_one,
         value_stops_at_the_largest_number,
