@@ -2,6 +2,8 @@
 //!
 //! The tests of a template are in its own directory, because `quorate new` copies them.
 
+#![allow(clippy::unwrap_used, reason = "a failed test panics")]
+
 mod kv;
 mod work_queue;
 

@@ -161,3 +161,63 @@ async fn leader_that_refuses_new_sessions_is_unhealthy_and_still_leads() {
     set_limit(2).await;
     wait_until_healthy(&cluster).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn follower_with_a_stalled_stream_gets_a_new_one() {
+    let cluster = Cluster::start().await;
+    let (mut client, _) = cluster.create_session().await;
+    let leader = cluster.leader().await;
+    let term = cluster.hosts[&leader].group.consensus().status().term;
+    let follower = cluster.follower(leader);
+    for number in 1..=3 {
+        cluster.network.stall_streams(follower);
+        assert_eq!(client.call(number, set("a", &number.to_string())).await, done());
+        assert!(cluster.hosts[&follower].state() != cluster.hosts[&leader].state());
+        cluster.wait_until_equal().await;
+    }
+    assert_eq!(cluster.hosts[&leader].group.consensus().status().term, term);
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_that_gets_only_heartbeats_is_unhealthy_until_it_catches_up() {
+    let cluster = Cluster::start().await;
+    let (mut client, _) = cluster.create_session().await;
+    let leader = cluster.leader().await;
+    let follower = cluster.follower(leader);
+    let group = &cluster.hosts[&follower].group;
+    // An idle follower applies nothing either.
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(group.health().problem, None);
+
+    cluster.network.stall_streams(follower);
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    cluster.network.lose_calls(Some(Kind::AppendStream));
+    wait_until("the follower notices", || group.health().problem.is_some()).await;
+    sleep(Duration::from_secs(60)).await;
+    let health = group.health();
+    assert!(health.problem.unwrap().contains("lacks committed entries"));
+    assert_eq!(health.leader, Some(leader));
+
+    cluster.network.lose_calls(None);
+    wait_until_healthy(&cluster).await;
+    cluster.wait_until_equal().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn drained_leader_serves_again_if_its_successor_does_not_take_over() {
+    let cluster = Cluster::start().await;
+    wait_until_healthy(&cluster).await;
+    let leader = cluster.leader().await;
+    let host = &cluster.hosts[&leader];
+    let term = host.group.consensus().status().term;
+    cluster.network.lose_calls(Some(Kind::Transfer));
+    host.group.members().set_drained(true);
+    let has_new_term = || host.group.consensus().status().term > term;
+    wait_until("the transfer expires", has_new_term).await;
+    let (mut client, _) = cluster.create_session().await;
+    assert_eq!(client.call(1, set("a", "1")).await, done());
+    sleep(Duration::from_secs(20)).await;
+    assert!(!host.has_failed());
+    cluster.network.lose_calls(None);
+    cluster.new_leader(leader).await;
+}

@@ -21,6 +21,7 @@ mod limits;
 mod live;
 mod logs;
 mod lost_data;
+mod lost_entries;
 mod members;
 mod migrations;
 mod modules;

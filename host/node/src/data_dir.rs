@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use quorate_core::state::Fault;
+use quorate_raft::network::lost_entries;
 use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::{Metrics, observe};
@@ -46,6 +47,17 @@ pub(crate) fn check_markers(disk: &dyn Disk) -> Result<(), StartError> {
         return Err(StartError::Marked(SECOND_CLUSTER));
     }
     Ok(())
+}
+
+/// Refuses a data directory with committed entries that the cluster has lost. Only a repair may use it.
+///
+/// # Errors
+/// [`StartError::EntriesLost`], or any I/O error.
+pub(crate) fn check_lost_entries(disk: &dyn Disk) -> Result<(), StartError> {
+    match marker_file::read(disk, lost_entries::MARKER_FILE)? {
+        Some(evidence) => Err(StartError::EntriesLost(lost_entries::fault(&evidence))),
+        None => Ok(()),
+    }
 }
 
 /// Writes [`DIFFERS_FILE`]. `index` is the entry of the consistency check that found the

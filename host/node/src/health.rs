@@ -30,6 +30,8 @@ const CATCH_UP_STEP: Duration = Duration::from_millis(10);
 /// Time without a majority after which requests no longer wait for one. An election, or the restart of a
 /// node, takes less. Longer election timeouts extend it.
 const MAJORITY_WAIT_MIN: Duration = Duration::from_secs(5);
+/// A node is unhealthy if it lacks committed entries, and has applied none for this long.
+const STANDSTILL_MAX: Duration = Duration::from_secs(5);
 pub(crate) const NO_MAJORITY: &str = "no majority";
 
 /// Findings of background tasks about the health of this node.
@@ -86,8 +88,18 @@ pub(crate) fn verdict(node: &NodeContext) -> Health {
         None
     };
     let leader = leader.filter(|_| problem.is_none());
+    let problem = problem.or_else(|| standstill(node));
     let problem = problem.or_else(|| refusal_of_clients(node).map(str::to_owned));
     Health { leader, problem, voters: all.len(), voters_answering }
+}
+
+/// Returns the problem of a follower that hears its leader, but does not catch up.
+fn standstill(node: &NodeContext) -> Option<String> {
+    if node.apply_status.standstill(node.driver.now()) < STANDSTILL_MAX {
+        return None;
+    }
+    let seconds = STANDSTILL_MAX.as_secs();
+    Some(format!("the node lacks committed entries, and has applied none for {seconds} s"))
 }
 
 /// Returns the limit at which this node refuses new clients. It still leads or follows then.

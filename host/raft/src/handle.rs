@@ -22,7 +22,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::machine::StateMachineAdapter;
 use super::membership::Voters;
-use super::types::{AppliedEntry, EntryBytes, Member, NodeId, TypeConfig};
+use super::types::{AppliedEntry, EntryBytes, Member, NodeId, TypeConfig, Vote};
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachineAdapter>;
 
@@ -317,7 +317,15 @@ impl Consensus {
         let lost = leadership.wait_for(|now| !now.is_leader || now.term != term);
         tokio::select! {
             read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex) => match read {
-                Ok(_) => Ok(()),
+                Ok(confirmed) => {
+                    debug_assert!(
+                        self.state.applied().is_some_and(|applied| {
+                            applied.index >= confirmed.index() && applied.term >= term
+                        }),
+                        "a confirmed leader has applied all entries that were committed before"
+                    );
+                    Ok(())
+                }
                 Err(RaftError::APIError(_) | RaftError::Fatal(_)) => Err(NotConfirmed),
             },
             _ = lost => Err(NotConfirmed),
@@ -385,6 +393,11 @@ impl Consensus {
         }
         let heard = self.last_appends.of(leader?)?;
         leader.filter(|_| self.driver.now().saturating_duration_since(heard) < age_max)
+    }
+
+    /// Returns the newest vote of this node. The log and the metrics may still have an older one.
+    pub(crate) async fn vote(&self) -> Result<Vote, Stopped> {
+        self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(|_| Stopped)
     }
 
     pub(crate) fn last_appends(&self) -> &LastAppends {
@@ -466,7 +479,8 @@ impl Consensus {
         self.raft.trigger().purge_log(up_to).await.map_err(|_| Stopped)
     }
 
-    /// Begins to transfer leadership, and does not wait for the result. A transfer cannot be cancelled.
+    /// Begins to transfer leadership, and does not wait for the result. If `to` has not taken over after an
+    /// election timeout, this node starts an election.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), Stopped> {
         self.raft.trigger().transfer_leader(to).await.map_err(|_| Stopped)
     }

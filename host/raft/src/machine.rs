@@ -93,6 +93,12 @@ impl Applier {
     /// A fault, also if the code panics. The entry was not applied then.
     pub fn apply(&self, entry: &Entry) -> Result<Option<AppliedEntry>, Fault> {
         let position = to_position(entry.log_id);
+        debug_assert!(
+            self.state
+                .applied()
+                .is_none_or(|last| last < position && last.index + 1 == position.index),
+            "entries are applied once, in order, and without a gap"
+        );
         let run = || self.apply_payload(position, entry);
         let applied = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<&str>().copied();

@@ -14,13 +14,15 @@ use super::types::{Member, NodeId};
 
 pub mod acknowledged;
 pub mod announced;
+pub mod lost_entries;
 pub mod other_cluster;
+mod pacing;
 pub mod peer_client;
 pub mod peer_server;
+mod stalls;
 mod succession;
 pub mod tcp;
 pub mod tls;
-mod unanswered;
 pub mod votes;
 
 /// The kind of a call, which decides how long it may take. Calls never share a connection at the same
@@ -57,9 +59,6 @@ pub trait Link: fmt::Debug + Send + Sync {
     fn call(&self, lane: Lane, frame: Bytes) -> BoxFuture<'static, Result<Bytes, LinkError>>;
 
     /// Opens a stream of appends on its own connection. Answers have the order of the frames.
-    ///
-    /// A link must not poll `frames` on another thread while the caller handles an answer. The list in
-    /// `unanswered.rs` would then differ from that of openraft.
     fn stream(
         &self,
         frames: BoxStream<'static, Bytes>,

@@ -16,10 +16,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
-    VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use quorate_core::codec::{DecodeError, RecordReader, RecordWriter};
 use quorate_storage::LogPosition;
 use quorate_storage::log::{self, LogEntry};
@@ -60,6 +57,8 @@ pub enum Error {
     Frame(#[from] DecodeError),
     #[error("a peer's frame cannot be decoded: {0}")]
     Part(#[from] encoding::Error),
+    #[error("a peer reports a conflict before the first entry of the log")]
+    ConflictAtStart,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -234,43 +233,86 @@ pub fn decode_append(body: &Bytes) -> Result<AppendEntriesRequest<TypeConfig>, E
     Ok(AppendEntriesRequest { vote, prev_log_id, leader_commit, entries })
 }
 
+/// The answer to [`Kind::Append`]. It refers to the request, and does not repeat its log ids.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Appended {
+    All,
+    /// The follower has taken the entries up to this one.
+    UpTo(Option<LogId>),
+    /// The follower lacks the entry before the first one.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl Appended {
+    /// Converts the result of openraft, which takes all entries of an append or none.
+    pub fn of(result: &AppendResult<TypeConfig>) -> Self {
+        match result {
+            Ok(_) => Self::All,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(*vote),
+        }
+    }
+
+    /// Returns openraft's result for `request`.
+    ///
+    /// # Errors
+    /// If this is a conflict, although the request begins the log.
+    pub fn into_result(
+        self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResult<TypeConfig>, Error> {
+        let last = request.entries.last().map(|entry| entry.log_id);
+        Ok(match self {
+            Self::All => Ok(last.or(request.prev_log_id)),
+            Self::UpTo(matched) => Ok(matched),
+            Self::Conflict => Err(conflict(request.prev_log_id)?),
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
+}
+
+/// Returns the conflict at `log_id`. Messages carry no hint, so the leader finds the match by a binary search.
+fn conflict(log_id: Option<LogId>) -> Result<AppendError<TypeConfig>, Error> {
+    let log_id = log_id.ok_or(Error::ConflictAtStart)?;
+    Ok(AppendError::Conflict { log_id, hint: None })
+}
+
 /// Flags of a [`PeerReport`].
 const HAS_ROOM: u8 = 1;
 const IS_DRAINED: u8 = 2;
 
 /// Encodes the answer to an append, with this node's report.
-pub fn encode_appended(answer: &AppendEntriesResponse<TypeConfig>, report: PeerReport) -> Bytes {
+pub fn encode_appended(answer: &Appended, report: PeerReport) -> Bytes {
     let mut out = RecordWriter::new();
     let flags = [(report.has_room, HAS_ROOM), (report.is_drained, IS_DRAINED)];
     let flags = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).sum();
     out.u64(report.wall_us).u8(flags);
     match answer {
-        AppendEntriesResponse::Success => {
+        Appended::All => {
             out.u8(0);
         }
-        AppendEntriesResponse::PartialSuccess(matched) => {
+        Appended::UpTo(matched) => {
             put_log_id(out.u8(1), matched.as_ref());
         }
-        AppendEntriesResponse::Conflict => {
+        Appended::Conflict => {
             out.u8(2);
         }
-        AppendEntriesResponse::HigherVote(vote) => put_vote(out.u8(3), vote),
+        Appended::HigherVote(vote) => put_vote(out.u8(3), vote),
     }
     out.finish().into()
 }
 
-pub fn decode_appended(
-    body: &[u8],
-) -> Result<(AppendEntriesResponse<TypeConfig>, PeerReport), Error> {
+pub fn decode_appended(body: &[u8]) -> Result<(Appended, PeerReport), Error> {
     let mut input = RecordReader::new(body);
     let (wall_us, flags) = (input.u64()?, input.u8()?);
     let (has_room, is_drained) = (flags & HAS_ROOM != 0, flags & IS_DRAINED != 0);
     let report = PeerReport { wall_us, has_room, is_drained };
     let answer = match input.u8()? {
-        0 => AppendEntriesResponse::Success,
-        1 => AppendEntriesResponse::PartialSuccess(take_log_id(&mut input)?),
-        2 => AppendEntriesResponse::Conflict,
-        3 => AppendEntriesResponse::HigherVote(take_vote(&mut input)?),
+        0 => Appended::All,
+        1 => Appended::UpTo(take_log_id(&mut input)?),
+        2 => Appended::Conflict,
+        3 => Appended::HigherVote(take_vote(&mut input)?),
         other => {
             let value = other.into();
             return Err(DecodeError::Unknown { what: "answer to an append", value }.into());
@@ -279,26 +321,22 @@ pub fn decode_appended(
     Ok((answer, report))
 }
 
-pub fn encode_stream_result(result: &StreamAppendResult<TypeConfig>) -> Bytes {
+pub fn encode_stream_result(result: &AppendResult<TypeConfig>) -> Bytes {
     let mut out = RecordWriter::new();
     match result {
         Ok(matched) => put_log_id(out.u8(0), matched.as_ref()),
-        Err(StreamAppendError::Conflict(at)) => put_log_id(out.u8(1), Some(at)),
-        Err(StreamAppendError::HigherVote(vote)) => put_vote(out.u8(2), vote),
+        Err(AppendError::Conflict { log_id, hint: _ }) => put_log_id(out.u8(1), Some(log_id)),
+        Err(AppendError::HigherVote(vote)) => put_vote(out.u8(2), vote),
     }
     out.finish().into()
 }
 
-pub fn decode_stream_result(body: &[u8]) -> Result<StreamAppendResult<TypeConfig>, Error> {
+pub fn decode_stream_result(body: &[u8]) -> Result<AppendResult<TypeConfig>, Error> {
     let mut input = RecordReader::new(body);
     match input.u8()? {
         0 => Ok(Ok(take_log_id(&mut input)?)),
-        1 => {
-            let at = take_log_id(&mut input)?;
-            let at = at.ok_or(DecodeError::Truncated { at: 1 })?;
-            Ok(Err(StreamAppendError::Conflict(at)))
-        }
-        2 => Ok(Err(StreamAppendError::HigherVote(take_vote(&mut input)?))),
+        1 => Ok(Err(conflict(take_log_id(&mut input)?)?)),
+        2 => Ok(Err(AppendError::HigherVote(take_vote(&mut input)?))),
         other => {
             let value = other.into();
             Err(DecodeError::Unknown { what: "answer to an append", value }.into())
@@ -311,15 +349,25 @@ pub fn encode_vote_request(request: &VoteRequest<TypeConfig>) -> Bytes {
     let mut out = RecordWriter::new();
     put_vote(&mut out, &request.vote);
     put_log_id(&mut out, request.last_log_id.as_ref());
-    out.u8(u8::from(request.leadership_transfer));
+    out.u8(u8::from(request.leadership_transfer_from.is_some()));
     out.finish().into()
 }
 
-pub fn decode_vote_request(body: &[u8]) -> Result<VoteRequest<TypeConfig>, Error> {
+/// Decodes a vote or pre-vote request at a voter whose vote is `own`.
+///
+/// The message says only that a leader has transferred leadership, and not which one. A successor campaigns
+/// in the term after that of its leader, and a term has one leader. So `own` is the vote of that leader
+/// if it is committed, and of the term before.
+pub fn decode_vote_request(body: &[u8], own: Vote) -> Result<VoteRequest<TypeConfig>, Error> {
     let mut input = RecordReader::new(body);
-    let mut request = VoteRequest::new(take_vote(&mut input)?, take_log_id(&mut input)?);
-    request.leadership_transfer = input.u8()? != 0;
+    let vote = take_vote(&mut input)?;
+    let mut request = VoteRequest::new(vote, take_log_id(&mut input)?);
+    let is_transfer = input.u8()? != 0;
     input.finish()?;
+    let is_next_term = vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+    if is_transfer && own.committed && is_next_term {
+        request.leadership_transfer_from = Some(own);
+    }
     Ok(request)
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use openraft::SnapshotPolicy;
 use quorate_runtime::drive::TaskHandle;
 use quorate_storage::log::LogStore;
@@ -37,9 +38,22 @@ pub struct StartedRaft {
 
 /// Starts openraft and the apply thread. From now on, this node votes and receives entries.
 ///
+/// The future is boxed, so that openraft is compiled once, in this crate, and not in each caller.
+///
 /// # Errors
 /// The reason, for the operator.
-pub async fn start(
+pub fn start<'a>(
+    options: &'a Options<'a>,
+    log: &'a LogStore,
+    applier: Applier,
+    local_node: LocalNode,
+    transport: Arc<dyn Transport>,
+    failure: Arc<NodeFailure>,
+) -> BoxFuture<'a, Result<StartedRaft, String>> {
+    Box::pin(start_parts(options, log, applier, local_node, transport, failure))
+}
+
+async fn start_parts(
     options: &Options<'_>,
     log: &LogStore,
     applier: Applier,

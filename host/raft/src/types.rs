@@ -43,20 +43,20 @@ pub type Vote = openraft::impls::Vote<LeaderId>;
 pub type LogId = openraft::LogId<CommittedLeaderId>;
 
 /// Content of a log entry: nothing, an [`EntryBytes`], or a membership.
-pub type Payload = EntryPayload<EntryBytes, NodeId, Member>;
+pub type Payload = EntryPayload<EntryBytes, Membership>;
 
 pub type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 
-pub type SnapshotMeta = openraft::storage::SnapshotMeta<CommittedLeaderId, NodeId, Member>;
+pub type SnapshotMeta = openraft::storage::SnapshotMeta<CommittedLeaderId, Membership>;
 
 pub type Snapshot =
-    openraft::storage::Snapshot<CommittedLeaderId, NodeId, Member, super::machine::SnapshotData>;
+    openraft::storage::Snapshot<CommittedLeaderId, Membership, super::machine::SnapshotData>;
 
 /// The voters and learners. There are two sets of voters while the membership changes.
 pub type Membership = openraft::Membership<NodeId, Member>;
 
 /// A membership, and the log id of the entry that set it.
-pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, NodeId, Member>;
+pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 
 /// Result of applying an entry, for its proposer.
 ///

@@ -383,8 +383,8 @@ impl LogStore {
     /// Queues the removal of all entries after `last`; `None` removes all entries.
     ///
     /// # Errors
-    /// [`Error::Request`] if `last` is before the last purged entry. Also if the log failed or is
-    /// closed.
+    /// [`Error::Request`] if `last` is before the last purged or committed entry. Also if the log
+    /// failed or is closed.
     pub fn truncate_after(&self, last: Option<LogPosition>) -> io::Result<()> {
         let mut log = self.shared().in_memory();
         log.check().map_err(IntoIo::into_io)?;

@@ -10,8 +10,7 @@ use quorate_sim::Sim;
 pub(crate) type Start = fn() -> Sim<WorkQueue>;
 
 /// Path of the WebAssembly module.
-pub(crate) const WASM: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../prebuilt/work-queue.wasm");
+pub(crate) const WASM: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../prebuilt/work-queue.wasm");
 
 /// Capability that most tests use.
 pub(crate) const RESIZE: (&str, &str) = ("resize", "v1");

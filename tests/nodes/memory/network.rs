@@ -67,6 +67,8 @@ struct State {
     without_appends: BTreeSet<u64>,
     /// Answers to appends are delayed from the first of these nodes to the second.
     delayed: watch::Sender<BTreeSet<(u64, u64)>>,
+    /// Number of times that the open streams of appends to each node were stalled.
+    stalls: BTreeMap<u64, u32>,
     lost_calls: Option<Kind>,
     lost_response: Option<Kind>,
     repeated_call: Option<Kind>,
@@ -239,6 +241,12 @@ impl Network {
         self.state().without_appends.insert(node);
     }
 
+    /// Makes the open streams of appends to a node deliver nothing more, although their connections stay alive.
+    /// This never heals, but new streams work.
+    pub fn stall_streams(&self, to: u64) {
+        *self.state().stalls.entry(to).or_default() += 1;
+    }
+
     /// Delays the answers of a node to appends, until [`Self::deliver_answers`].
     pub fn delay_answers(&self, from: u64, to: u64) {
         self.state().delayed.send_if_modified(|delayed| delayed.insert((from, to)));
@@ -359,6 +367,10 @@ impl Network {
         let state = self.state();
         let is_append = matches!(kind, Kind::Append | Kind::AppendStream);
         state.lost_calls == Some(kind) || is_append && state.without_appends.contains(&from)
+    }
+
+    pub(super) fn stalls(&self, to: u64) -> u32 {
+        self.state().stalls.get(&to).copied().unwrap_or(0)
     }
 
     pub(super) fn repeats_call(&self, kind: Kind) -> bool {

@@ -150,11 +150,23 @@ impl MemoryLink {
 
     async fn open(&self, frames: Frames) -> Result<Answers, LinkError> {
         let target = self.reach(Kind::AppendStream, 0).await?;
+        let frames = self.until_stalled(target.node, frames);
         if self.network.is_instant() {
             self.open_unbuffered(&target, frames).await
         } else {
             Ok(self.open_buffered(target, frames))
         }
+    }
+
+    /// Passes on frames until the streams to the node `to` are stalled, and then waits forever.
+    fn until_stalled(&self, to: u64, frames: Frames) -> Frames {
+        let network = self.network.clone();
+        let earlier_stalls = network.stalls(to);
+        let frames = frames.then(move |frame| {
+            let is_stalled = network.stalls(to) > earlier_stalls;
+            async move { if is_stalled { pending().await } else { frame } }
+        });
+        frames.boxed()
     }
 
     /// The peer takes each frame directly from the sender. So a slow peer slows the sender down.

@@ -52,6 +52,7 @@ enum Fault {
     SlowLink,
     Duplicates,
     Hang,
+    StallStreams,
     BreakConnections,
     RefuseConnections,
     Kill,
@@ -79,7 +80,7 @@ enum Fault {
 }
 
 /// Random faults. A repeated fault is more likely.
-const RANDOM: [Fault; 65] = [
+const RANDOM: [Fault; 66] = [
     Fault::Partition(Shape::LeaderInMinority),
     Fault::Partition(Shape::LeaderInMajority),
     Fault::Partition(Shape::EachAlone),
@@ -106,6 +107,7 @@ const RANDOM: [Fault; 65] = [
     Fault::SlowLink,
     Fault::Duplicates,
     Fault::Hang,
+    Fault::StallStreams,
     Fault::BreakConnections,
     Fault::RefuseConnections,
     Fault::Kill,
@@ -233,6 +235,7 @@ impl Faults {
                 self.network.hang(node);
                 self.wait(1_000, 9_000).await;
             }
+            Fault::StallStreams => self.stall_streams(cluster).await,
             Fault::BreakConnections => {
                 for _ in 0..5 {
                     let node = Party::Node(self.node(cluster));
@@ -369,6 +372,27 @@ impl Faults {
         self.trace.event("fault", format_args!("{faults:?}"));
         self.network.set_link_faults(faults);
         self.wait(2_000, 8_000).await;
+    }
+
+    /// Stalls the streams of appends to a node. It must catch up without any help.
+    async fn stall_streams(&mut self, cluster: &mut Cluster) {
+        self.heal(cluster).await;
+        self.wait(2_000, 4_000).await;
+        let node = self.node(cluster);
+        self.network.stall_streams(node);
+        self.wait(1_000, 2_000).await;
+        let statuses = || cluster.running().map(|(id, group)| (id, group.consensus().status()));
+        let committed = statuses().filter_map(|(_, status)| status.committed_index).max();
+        for _ in 0..600 {
+            let is_follower = statuses().any(|(_, status)| status.answering.contains(&node));
+            let lags =
+                statuses().any(|(id, status)| id == node && status.applied_index < committed);
+            if !is_follower || !lags {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        self.trace.violation(format_args!("liveness: node-{node} answers, but does not catch up"));
     }
 
     /// Slows the apply thread of a node down, so that it falls behind the others.

@@ -72,6 +72,11 @@ impl EntryExecutor<'_> {
     pub(super) fn advance_sequence(&mut self, step: SequenceStep) -> Result<(), Fault> {
         let SequenceStep { position, progress: old, period } = step;
         let SequencePosition { sequence, number, lowest_pending, after, .. } = position;
+        debug_assert!(
+            after <= Some(old.last_ordered),
+            "a command runs after the one that it names"
+        );
+        debug_assert!(number >= old.lowest_pending, "a command with a deleted response never runs");
         let new = SequenceProgress {
             highest: old.highest.max(number),
             last_ordered: old.last_ordered.max(after.map_or(0, |_| number)),

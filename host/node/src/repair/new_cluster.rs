@@ -18,6 +18,7 @@ use quorate_core::state::{Fault, StateView};
 use quorate_core::{keys, query};
 use quorate_raft::encoding::only_member;
 use quorate_raft::membership::SavedMembership;
+use quorate_raft::network::lost_entries;
 use quorate_raft::types::{Member, NodeId};
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::Metrics;
@@ -137,7 +138,8 @@ impl Survivor {
         state.adopt_cluster(log.identity().cluster);
         state.flush_memtable().await?;
         close(log, state).await;
-        Ok(())
+        // The new cluster has the entries that the old one may have lost.
+        Ok(self.disk.remove(lost_entries::MARKER_FILE)?)
     }
 }
 

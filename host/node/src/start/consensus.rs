@@ -49,6 +49,7 @@ pub(crate) async fn open_files(
     let disk_budget = reserve.look(Needs::default())?;
     let skips = Skips::open(&**disk)?;
     data_dir::check_markers(&**disk)?;
+    data_dir::check_lost_entries(&**disk)?;
     let admitted = seat::admitted(&**disk)?.filter(|identity| identity.node == settings.node);
     if admitted.is_some() || settings.join.is_some() {
         data_dir::remove_unused(driver, disk).await?;

@@ -103,6 +103,9 @@ pub enum StartError {
     /// An earlier process has left a marker that this data directory must not be used.
     #[error("{0}")]
     Marked(&'static str),
+    /// An earlier process has met a leader that lacks committed entries.
+    #[error("{0}")]
+    EntriesLost(Fault),
     #[error("cannot apply the committed entries of the log: {0}")]
     Replay(Fault),
     #[error("cannot start consensus: {0}")]
@@ -126,6 +129,7 @@ impl StartError {
             | Self::Superseded { .. }
             | Self::OtherSeat { .. }
             | Self::Marked(_)
+            | Self::EntriesLost(_)
             | Self::Removed => true,
             Self::Log(error) => matches!(
                 error,

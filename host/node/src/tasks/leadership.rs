@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_core::state::Fault;
 use quorate_raft::types::NodeId;
 
 use crate::context::NodeContext;
@@ -21,7 +20,7 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
     let mut fit = node.consensus.voter_reports();
     let answering = node.consensus.status().answering;
     fit.retain(|peer, report| report.has_room && !report.is_drained && answering.contains(peer));
-    // A transfer without a majority would fail, and end this node.
+    // A transfer without a majority would fail.
     if fit.is_empty() || health::catch_up(node).await.is_err() {
         return;
     }
@@ -33,16 +32,14 @@ pub(super) async fn lead_only_if_fit(node: &NodeContext, is_drained: bool) {
     if transfer(node, transfer_time(node), may_lead).await {
         tracing::info!("transferred leadership, because this node is drained or lacks disk space");
     } else {
-        // openraft never cancels a transfer. This node can lead again only in a new process.
-        let message = "this node should not lead, and no other node took over leadership";
-        node.failure.set(Fault::new(message));
+        tracing::warn!("this node should not lead, but no other node took over leadership");
     }
 }
 
 /// Waits until some of the `peers` have all entries that are committed now, and returns these peers.
 /// Returns an empty set after [`COPY_HEARTBEATS_MAX`].
 ///
-/// A node that lacks a committed entry cannot win an election, and openraft never cancels a transfer to it.
+/// A node that lacks a committed entry cannot win an election. Commands would wait until the transfer has expired.
 pub(crate) async fn wait_for_successors(
     node: &NodeContext,
     peers: &BTreeSet<NodeId>,

@@ -99,6 +99,13 @@ impl Members {
         membership: &Membership,
         change: MembershipChange,
     ) -> Result<(), String> {
+        debug_assert!(membership.is_committed, "one change of the members follows the other");
+        if let MembershipChange::RemoveLearners(nodes) = &change {
+            debug_assert!(
+                nodes.is_disjoint(&membership.voters.all()),
+                "a removed node keeps its vote until the membership without it is committed"
+            );
+        }
         if let MembershipChange::SetVoters(voters) = &change {
             let mut new_voters = membership.members.clone();
             new_voters
@@ -203,6 +210,7 @@ impl Members {
 
     /// Proposes a change of the present plan. Returns false if another change came first.
     pub(crate) async fn propose(&self, plan: MembershipPlan) -> Result<bool, ProposeError> {
+        debug_assert!(plan.members.keys().all(|id| *id < plan.next_node), "an id is used once");
         let operation = Operation::SetMembershipPlan(plan);
         let applied = self.node.consensus.propose_operation(operation).await?;
         Ok(applied.results.first() == Some(&OperationResult::Done))

@@ -16,9 +16,9 @@ use quorate_storage::memory_disk::MemoryDisk;
 use tokio::sync::Mutex;
 
 use super::*;
-use crate::types::{ApplyResponse, CommittedLeaderId, Member, NodeId, StoredMembership};
+use crate::types::{ApplyResponse, CommittedLeaderId, Membership, StoredMembership};
 
-type Meta = SnapshotMeta<CommittedLeaderId, NodeId, Member>;
+type Meta = SnapshotMeta<CommittedLeaderId, Membership>;
 
 /// A minimal state machine for openraft's test suite.
 #[derive(Debug, Clone, Default)]
@@ -29,7 +29,7 @@ struct TestStateMachine {
 }
 
 impl TestStateMachine {
-    fn take_snapshot(&self) -> Snapshot<CommittedLeaderId, NodeId, Member, ()> {
+    fn take_snapshot(&self) -> Snapshot<CommittedLeaderId, Membership, ()> {
         let meta = Meta { last_log_id: self.applied, last_membership: self.membership.clone() };
         *self.snapshot.lock().unwrap() = Some(meta.clone());
         Snapshot { meta, snapshot: () }
@@ -39,9 +39,7 @@ impl TestStateMachine {
 impl RaftSnapshotBuilder<TypeConfig> for TestStateMachine {
     type SnapshotData = ();
 
-    async fn build_snapshot(
-        &mut self,
-    ) -> io::Result<Snapshot<CommittedLeaderId, NodeId, Member, ()>> {
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot<CommittedLeaderId, Membership, ()>> {
         Ok(self.take_snapshot())
     }
 }
@@ -84,7 +82,7 @@ impl RaftStateMachine<TypeConfig> for TestStateMachine {
 
     async fn get_current_snapshot(
         &mut self,
-    ) -> io::Result<Option<Snapshot<CommittedLeaderId, NodeId, Member, ()>>> {
+    ) -> io::Result<Option<Snapshot<CommittedLeaderId, Membership, ()>>> {
         let meta = self.snapshot.lock().unwrap().clone();
         Ok(meta.map(|meta| Snapshot { meta, snapshot: () }))
     }

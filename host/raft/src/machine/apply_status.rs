@@ -25,10 +25,18 @@ pub struct ApplyStatus {
     activation: Mutex<Option<u64>>,
     /// The highest commit index that a leader has sent, and the time of the last message with one.
     leader_commit: Mutex<Option<(u64, Instant)>>,
+    lag: Mutex<Option<Lag>>,
     migration_step: watch::Sender<Option<u32>>,
     consistency_checks: ConsistencyChecks,
     changed_keys: [ChangedKeys; 2],
     first_module_refusal: Mutex<Option<String>>,
+}
+
+/// This node had applied the entries up to `applied` when a leader told it of a later commit.
+#[derive(Debug, Clone, Copy)]
+struct Lag {
+    applied: u64,
+    since: Instant,
 }
 
 const HASHES_MAX: usize = 4096;
@@ -42,6 +50,7 @@ impl Default for ApplyStatus {
             applied: watch::Sender::new(0),
             activation: Mutex::default(),
             leader_commit: Mutex::default(),
+            lag: Mutex::default(),
             migration_step: watch::Sender::new(None),
             consistency_checks: ConsistencyChecks::default(),
             changed_keys: Default::default(),
@@ -122,6 +131,20 @@ impl ApplyStatus {
     pub(crate) fn note_leader_commit(&self, index: Option<u64>, now: Instant) {
         let mut known = self.leader_commit.lock();
         *known = index.max(known.map(|(index, _)| index)).map(|index| (index, now));
+        let applied = *self.applied.borrow();
+        let mut lag = self.lag.lock();
+        if index > Some(applied) && lag.is_none_or(|lag| lag.applied != applied) {
+            *lag = Some(Lag { applied, since: now });
+        }
+    }
+
+    /// Returns the time for which this node has applied nothing, although it knows of a later commit.
+    pub fn standstill(&self, now: Instant) -> Duration {
+        let applied = *self.applied.borrow();
+        match *self.lag.lock() {
+            Some(lag) if lag.applied == applied => now.saturating_duration_since(lag.since),
+            _ => Duration::ZERO,
+        }
     }
 
     /// Looks for activations among entries from a leader.

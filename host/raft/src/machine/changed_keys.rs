@@ -54,6 +54,7 @@ impl ChangedKeys {
         let next = Collected { index, keys: Some(Vec::new()), bytes: 0 };
         let taken = std::mem::replace(&mut *collected, next);
         drop(collected);
+        debug_assert!(taken.index <= index, "a view has every change that is reported with it");
         // The indexes differ after a snapshot.
         let Some(mut keys) = taken.keys.filter(|_| taken.index == index) else {
             return (view, index, Changes::Everything);

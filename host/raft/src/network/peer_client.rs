@@ -4,19 +4,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt as _, stream};
+use openraft::LogIdOptionExt as _;
+use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
-use openraft::network::{RPCOption, RaftNetworkFactory};
+use openraft::network::{RPCOption, RaftNetworkFactory, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use quorate_core::records::FeatureLevels;
 use quorate_runtime::drive::Driver;
 use quorate_runtime::metrics::{Metrics, Peer, observe};
 use quorate_storage::log::LogStore;
 use quorate_storage::state::SnapshotError;
+use tokio::time::timeout;
 
 use super::super::handle::{PeerReport, PeerReports};
 use super::super::local_node::LocalNode;
@@ -29,11 +32,12 @@ use super::super::rpc::{
 use super::super::types::{LogId, Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::{Acknowledged, DurableLogEnd};
 use super::announced::AnnouncedAddresses;
-use super::unanswered::UnansweredAppends;
+use super::pacing::Pacing;
+use super::stalls::Patience;
 use super::votes::Votes;
 use super::{Lane, Link, LinkError, Transport};
 
-type Rpc<T> = Result<T, RPCError<TypeConfig>>;
+pub(super) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
 /// Creates a [`PeerNetwork`] for each peer.
 #[derive(Debug, Clone)]
@@ -107,6 +111,7 @@ impl Network {
             target: NodeName { node: target, incarnation: node.incarnation },
             member: node.clone(),
             appends,
+            patience: Patience::default(),
         }
     }
 }
@@ -130,6 +135,7 @@ pub struct PeerNetwork {
     target: NodeName,
     member: Member,
     appends: Appends,
+    patience: Patience,
 }
 
 /// The transport of log entries.
@@ -201,37 +207,15 @@ impl Acknowledgements {
         Err(RPCError::Unreachable(Unreachable::new(&error)))
     }
 
-    fn appended(
-        &self,
-        request: &AppendEntriesRequest<TypeConfig>,
-        answer: &AppendEntriesResponse<TypeConfig>,
-    ) -> Rpc<()> {
-        let term = request.vote.leader_id.term;
-        let previous = request.prev_log_id.as_ref().map_or(0, |id| id.index + 1);
-        let matched = match answer {
-            // A heartbeat says nothing about entries.
-            AppendEntriesResponse::Success if request.entries.is_empty() => 0,
-            AppendEntriesResponse::Success => previous + request.entries.len() as u64,
-            AppendEntriesResponse::PartialSuccess(matched) => {
-                matched.as_ref().map_or(0, |id| id.index + 1)
-            }
-            AppendEntriesResponse::Conflict => {
-                return self.conflict(term, previous.saturating_sub(1));
-            }
-            AppendEntriesResponse::HigherVote(_) => return Ok(()),
-        };
-        self.note(term, matched);
-        Ok(())
-    }
-
-    fn streamed(&self, term: u64, answer: &StreamAppendResult<TypeConfig>) -> Rpc<()> {
+    /// Handles the answer to an append of the leader of `term`.
+    fn answered(&self, term: u64, answer: &AppendResult<TypeConfig>) -> Rpc<()> {
         match answer {
             Ok(matched) => {
-                self.note(term, matched.as_ref().map_or(0, |id| id.index + 1));
+                self.note(term, matched.next_index());
                 Ok(())
             }
-            Err(StreamAppendError::Conflict(at)) => self.conflict(term, at.index),
-            Err(StreamAppendError::HigherVote(_)) => Ok(()),
+            Err(AppendError::Conflict { log_id, .. }) => self.conflict(term, log_id.index),
+            Err(AppendError::HigherVote(_)) => Ok(()),
         }
     }
 }
@@ -257,13 +241,18 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        _option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+        option: RPCOption,
+    ) -> Rpc<AppendResult<TypeConfig>> {
         let started = self.network.driver.now();
         let body = rpc::encode_append(&request);
-        let answer = self.call(Lane::Control, Kind::Append, &body).await.map_err(rpc_error)?;
+        // openraft sends the next heartbeat only after this call has ended.
+        let answer =
+            timeout(option.hard_ttl(), self.call(Lane::Control, Kind::Append, &body)).await;
+        let answer = answer.map_err(|late| RPCError::Network(NetworkError::new(&late)))?;
+        let answer = answer.map_err(rpc_error)?;
         let (answer, report) = rpc::decode_appended(&answer).map_err(undecodable)?;
-        self.acknowledgements().appended(&request, &answer)?;
+        let answer = answer.into_result(&request).map_err(undecodable)?;
+        self.acknowledgements().answered(request.vote.leader_id.term, &answer)?;
         let now = self.network.driver.now();
         let round_trip = now.saturating_duration_since(started);
         // The peer read its clock about half a round trip ago.
@@ -279,56 +268,14 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> openraft::base::BoxFuture<
-        's,
-        Rpc<openraft::base::BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>>,
-    >
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<TypeConfig>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        if self.appends == Appends::Called {
-            return Box::pin(std::future::ready(Ok(self.call_each(input, option))));
+        match self.appends {
+            Appends::Called => stream_append_sequential(self, input, option),
+            Appends::Streamed => Box::pin(self.open_stream(input.boxed())),
         }
-        let opening = self.frame(Kind::AppendStream, &[]);
-        let peer = Peer { peer: self.target.node };
-        let sent = self.network.metrics.peer_sent_bytes.get_or_create(&peer).clone();
-        let term = Arc::new(AtomicU64::new(0));
-        let sending = Arc::clone(&term);
-        let acknowledgements = self.acknowledgements();
-        let (node, kept) = (self.target.node, self.network.peers.kept.clone());
-        let encode = move |request: AppendEntriesRequest<TypeConfig>| {
-            // A stream belongs to one leader, and so to one term.
-            sending.store(request.vote.leader_id.term, Ordering::Relaxed);
-            let body = rpc::encode_append(&request);
-            sent.inc_by(body.len() as u64);
-            body
-        };
-        let link = self.link();
-        let unanswered = UnansweredAppends::default();
-        let mut input = unanswered.clone().record(input, self.network.log.clone()).boxed();
-        Box::pin(async move {
-            // Connect only when there is a request. While openraft backs off from this peer, the
-            // input has none.
-            let Some(first) = input.next().await else {
-                let nothing: openraft::base::BoxStream<'s, _> = Box::pin(stream::empty());
-                return Ok(nothing);
-            };
-            kept.check(node, first.prev_log_id.as_ref())?;
-            let frames = stream::iter([opening, encode(first)]).chain(input.map(encode)).boxed();
-            let answers = link.stream(frames).await.map_err(rpc_error)?;
-            let answers = answers.map(move |answer| {
-                let answer = answer.map_err(rpc_error)?;
-                let answer = rpc::decode_stream_result(&answer).map_err(undecodable)?;
-                acknowledgements.streamed(term.load(Ordering::Relaxed), &answer)?;
-                if let Ok(matched) = &answer {
-                    kept.check(node, matched.as_ref())?;
-                }
-                Ok(unanswered.answered(answer))
-            });
-            let answers = answers.filter_map(|answer| std::future::ready(answer.transpose()));
-            let answers: openraft::base::BoxStream<'s, _> = Box::pin(answers);
-            Ok(answers)
-        })
     }
 
     async fn vote(
@@ -373,31 +320,46 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
 }
 
 impl PeerNetwork {
-    /// Sends each append as a call, until a call fails or the peer takes only a part of the
-    /// entries.
-    fn call_each<'s, S>(
-        &'s mut self,
-        input: S,
-        option: RPCOption,
-    ) -> openraft::base::BoxStream<'s, Rpc<StreamAppendResult<TypeConfig>>>
-    where
-        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
-    {
-        let calls = stream::unfold(Some((self, input)), move |open| {
-            let option = option.clone();
-            async move {
-                let (network, mut input) = open?;
-                let request = input.next().await?;
-                let previous = request.prev_log_id;
-                let last = request.entries.last().map(|entry| entry.log_id);
-                let last = last.or(previous);
-                let answer = network.append_entries(request, option).await;
-                let result = answer.map(|answer| answer.into_stream_result(previous, last));
-                let is_whole = matches!(&result, Ok(Ok(matched)) if *matched == last);
-                Some((result, is_whole.then_some((network, input))))
-            }
+    /// Sends `appends` on a new stream, and returns the answers.
+    async fn open_stream(
+        &mut self,
+        appends: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
+    ) -> Rpc<BoxStream<'_, Rpc<AppendResult<TypeConfig>>>> {
+        let node = self.target.node;
+        let log = self.network.log.clone();
+        let pacing = Pacing::default();
+        let mut appends = pacing.clone().pace(appends, log.clone()).boxed();
+        // Connect only when there is a request.
+        let Some(first) = appends.next().await else {
+            return Ok(stream::empty().boxed());
+        };
+        let kept = self.network.peers.kept.clone();
+        kept.check(node, first.prev_log_id.as_ref())?;
+        // A stream belongs to one leader, and so to one term.
+        let term = first.vote.leader_id.term;
+        let first_index = first.prev_log_id.next_index();
+
+        let sent = self.network.metrics.peer_sent_bytes.get_or_create(&Peer { peer: node }).clone();
+        let bodies = stream::iter([first]).chain(appends).map(move |append| {
+            let body = rpc::encode_append(&append);
+            sent.inc_by(body.len() as u64);
+            body
         });
-        Box::pin(calls)
+        let frames = stream::iter([self.frame(Kind::AppendStream, &[])]).chain(bodies);
+        let acknowledgements = self.acknowledgements();
+        let answers = stream::once(self.link().stream(frames.boxed())).try_flatten();
+        let answers = answers.map(move |answer| {
+            let answer = answer.map_err(rpc_error)?;
+            let answer = rpc::decode_stream_result(&answer).map_err(undecodable)?;
+            pacing.answered();
+            acknowledgements.answered(term, &answer)?;
+            if let Ok(matched) = &answer {
+                kept.check(node, matched.as_ref())?;
+            }
+            Ok(answer)
+        });
+        let driver = self.network.driver.clone();
+        Ok(self.patience.end_at_stall(answers.boxed(), node, first_index, log, driver).boxed())
     }
 
     async fn ask_vote(

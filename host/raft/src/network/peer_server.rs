@@ -9,7 +9,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{ReadPolicy, TransferLeaderRequest};
+use openraft::raft::{AppendEntriesRequest, ReadPolicy, TransferLeaderRequest};
 use prometheus_client::metrics::counter::Counter;
 use quorate_core::module::{ModuleHash, Modules};
 use quorate_core::query;
@@ -25,13 +25,14 @@ use super::super::handle::{Consensus, PeerReport};
 use super::super::local_node::LocalNode;
 use super::super::machine::{ApplyStatus, SnapshotData, received_meta};
 use super::super::rpc::{
-    self, Envelope, Introduction, JoinAnswer, JoinRequest, Kind, Readiness, SeatAnswer,
+    self, Appended, Envelope, Introduction, JoinAnswer, JoinRequest, Kind, Readiness, SeatAnswer,
     SeatRequest, SnapshotAnswer, SnapshotBegin, SnapshotChunk,
 };
 use super::super::timing::Timing;
-use super::super::types::{Member, Snapshot, Vote};
+use super::super::types::{Member, NodeId, Snapshot, TypeConfig, Vote};
 use super::acknowledged::Acknowledged;
 use super::announced::AnnouncedAddresses;
+use super::lost_entries::CommitGuard;
 use super::other_cluster::{OtherCluster, Sighting};
 use super::succession::Succession;
 use super::{Caller, Refused, Service, Transport};
@@ -94,6 +95,7 @@ impl fmt::Debug for PeerServiceDeps {
 pub struct PeerService {
     deps: Arc<PeerServiceDeps>,
     succession: Succession,
+    commit_guard: CommitGuard,
     joining: Arc<Mutex<()>>,
     transfers: Arc<Mutex<Transfers>>,
 }
@@ -136,7 +138,7 @@ const HOLD_STEP: Duration = Duration::from_millis(5);
 /// new state file needs at least as much space as the snapshot.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
-fn refused(reason: impl fmt::Display) -> Refused {
+pub(super) fn refused(reason: impl fmt::Display) -> Refused {
     Refused { reason: reason.to_string() }
 }
 
@@ -144,7 +146,8 @@ impl PeerService {
     pub fn new(deps: PeerServiceDeps) -> Self {
         let deps = Arc::new(deps);
         let succession = Succession::new(Arc::clone(&deps));
-        Self { deps, succession, joining: Arc::default(), transfers: Arc::default() }
+        let commit_guard = CommitGuard::new(Arc::clone(&deps));
+        Self { deps, succession, commit_guard, joining: Arc::default(), transfers: Arc::default() }
     }
 
     /// Refuses a call that is for another node, or whose sender does not match the membership.
@@ -274,13 +277,7 @@ impl PeerService {
         let body = frame.slice_ref(body);
         match envelope.kind {
             Kind::Append => {
-                self.deps
-                    .consensus
-                    .last_appends()
-                    .arrived(envelope.from.node, self.deps.driver.now());
-                let request = rpc::decode_append(&body).map_err(refused)?;
-                let committed = request.leader_commit.as_ref().map(|id| id.index);
-                self.deps.apply_status.note_leader_commit(committed, self.deps.driver.now());
+                let request = self.receive_append(envelope.from.node, &body).await?;
                 let answer =
                     self.deps.consensus.raft().append_entries(request).await.map_err(refused)?;
                 let report = PeerReport {
@@ -288,15 +285,17 @@ impl PeerService {
                     has_room: !self.deps.reserve.is_low(),
                     is_drained: *self.deps.is_drained.borrow(),
                 };
-                Ok(rpc::encode_appended(&answer, report))
+                Ok(rpc::encode_appended(&Appended::of(&answer), report))
             }
             Kind::Vote => {
-                let request = rpc::decode_vote_request(&body).map_err(refused)?;
+                let request =
+                    rpc::decode_vote_request(&body, self.own_vote().await?).map_err(refused)?;
                 let answer = self.deps.consensus.raft().vote(request).await.map_err(refused)?;
                 Ok(rpc::encode_vote_response(&answer))
             }
             Kind::PreVote => {
-                let request = rpc::decode_vote_request(&body).map_err(refused)?;
+                let request =
+                    rpc::decode_vote_request(&body, self.own_vote().await?).map_err(refused)?;
                 let answer = self.deps.consensus.raft().pre_vote(request).await.map_err(refused)?;
                 Ok(rpc::encode_vote_response(&answer))
             }
@@ -351,6 +350,24 @@ impl PeerService {
         }
     }
 
+    /// Decodes an append or a heartbeat, and records what it says about its leader.
+    async fn receive_append(
+        &self,
+        leader: NodeId,
+        body: &Bytes,
+    ) -> Result<AppendEntriesRequest<TypeConfig>, Refused> {
+        let append = rpc::decode_append(body).map_err(refused)?;
+        self.commit_guard.check_append(&append).await?;
+        let now = self.deps.driver.now();
+        self.deps.consensus.last_appends().arrived(leader, now);
+        self.deps.apply_status.note_leader_commit(append.leader_commit.map(|id| id.index), now);
+        Ok(append)
+    }
+
+    async fn own_vote(&self) -> Result<Vote, Refused> {
+        self.deps.consensus.vote().await.map_err(refused)
+    }
+
     /// Begins to receive a snapshot, or continues an interrupted transfer.
     async fn begin_snapshot(&self, begin: SnapshotBegin) -> Result<Bytes, Refused> {
         if let Some(vote) = self.higher_vote(&begin).await? {
@@ -377,14 +394,7 @@ impl PeerService {
     /// Returns this node's vote if it is for a later leader. An old leader must not disturb a
     /// transfer of its successor.
     async fn higher_vote(&self, begin: &SnapshotBegin) -> Result<Option<Vote>, Refused> {
-        // The metrics may have an older vote, and the caller takes its own vote as proof that it leads.
-        let own = self
-            .deps
-            .consensus
-            .raft()
-            .with_raft_state(|state| *state.vote_ref())
-            .await
-            .map_err(refused)?;
+        let own = self.own_vote().await?;
         Ok((own > begin.vote).then_some(own))
     }
 
@@ -455,6 +465,7 @@ impl PeerService {
         let loaded = self.deps.driver.blocking(loading).await;
         loaded.map_err(refused)?;
         let meta = received_meta(&received).map_err(refused)?;
+        self.commit_guard.check(begin.vote, meta.last_log_id.into_iter()).await?;
         let index = received.position().index;
         let snapshot = Snapshot { meta, snapshot: SnapshotData::Received(Box::new(received)) };
         let installed = self.deps.consensus.raft().install_full_snapshot(begin.vote, snapshot);
@@ -517,12 +528,8 @@ impl PeerService {
             .then(move |body| {
                 let service = Arc::clone(&self);
                 received.inc_by(body.len() as u64);
-                service.deps.consensus.last_appends().arrived(leader, service.deps.driver.now());
                 async move {
-                    let append = rpc::decode_append(&body).map_err(refused)?;
-                    let committed = append.leader_commit.as_ref().map(|id| id.index);
-                    let now = service.deps.driver.now();
-                    service.deps.apply_status.note_leader_commit(committed, now);
+                    let append = service.receive_append(leader, &body).await?;
                     // The leader may need the answer to an empty append to commit earlier entries.
                     if !append.entries.is_empty() {
                         service.deps.apply_status.note_received(&append.entries);

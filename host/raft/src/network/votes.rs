@@ -16,8 +16,7 @@ pub struct Votes(Arc<Mutex<Answers>>);
 type Answers = BTreeMap<NodeId, Result<(), String>>;
 
 impl Votes {
-    /// Records that a voter is asked. It counts as silent until it answers, because openraft may
-    /// cancel the request.
+    /// Records that a voter is asked. It counts as silent until it answers.
     pub(super) fn asks(&self, voter: NodeId) {
         self.answers().insert(voter, Err("no answer in time".to_owned()));
     }

@@ -1,4 +1,4 @@
-//! The messages between nodes, as release 386b63d sends and expects them.
+//! The messages between nodes, as the releases send and expect them.
 
 use openraft::entry::EntryPayload;
 use quorate_core::module::ModuleHash;
@@ -25,6 +25,15 @@ impl Messages {
         for (number, bytes) in encoded.into_iter().enumerate() {
             self.0.push((format!("{name}-{number}"), bytes.into(), round_trip));
         }
+    }
+
+    fn assert_bytes(&self, released: &str) {
+        let mut lines = String::new();
+        for (name, bytes, round_trip) in &self.0 {
+            assert_eq!(round_trip(bytes), bytes, "{name}");
+            lines += &format!("{name} {bytes:x}\n");
+        }
+        assert!(lines == released, "older nodes expect other bytes than these:\n{lines}");
     }
 }
 
@@ -60,13 +69,10 @@ fn add_raft_messages(all: &mut Messages) {
     });
     let report = |has_room, is_drained| PeerReport { wall_us: 0x0102_0304, has_room, is_drained };
     let answers = [
-        encode_appended(&AppendEntriesResponse::Success, report(true, false)),
-        encode_appended(
-            &AppendEntriesResponse::PartialSuccess(Some(log_id(9))),
-            report(true, true),
-        ),
-        encode_appended(&AppendEntriesResponse::Conflict, report(false, true)),
-        encode_appended(&AppendEntriesResponse::HigherVote(vote()), report(false, false)),
+        encode_appended(&Appended::All, report(true, false)),
+        encode_appended(&Appended::UpTo(Some(log_id(9))), report(true, true)),
+        encode_appended(&Appended::Conflict, report(false, true)),
+        encode_appended(&Appended::HigherVote(vote()), report(false, false)),
     ];
     all.add("appended", answers, |body| {
         let (answer, report) = decode_appended(body).unwrap();
@@ -75,18 +81,20 @@ fn add_raft_messages(all: &mut Messages) {
     let results = [
         Ok(Some(log_id(9))),
         Ok(None),
-        Err(StreamAppendError::Conflict(log_id(9))),
-        Err(StreamAppendError::HigherVote(vote())),
+        Err(AppendError::Conflict { log_id: log_id(9), hint: None }),
+        Err(AppendError::HigherVote(vote())),
     ];
     all.add("stream-result", results.iter().map(encode_stream_result), |body| {
         encode_stream_result(&decode_stream_result(body).unwrap())
     });
-    let requests = [false, true].map(|is_transfer| {
+    let requests = [None, Some(vote())].map(|transfer_from| {
         let mut request = VoteRequest::new(Vote::new(8, 3), Some(log_id(9)));
-        request.leadership_transfer = is_transfer;
+        request.leadership_transfer_from = transfer_from;
         encode_vote_request(&request)
     });
-    all.add("vote", requests, |body| encode_vote_request(&decode_vote_request(body).unwrap()));
+    all.add("vote", requests, |body| {
+        encode_vote_request(&decode_vote_request(body, vote()).unwrap())
+    });
     let votes = [false, true].map(|granted| VoteResponse::new(vote(), Some(log_id(9)), granted));
     all.add("voted", votes.iter().map(encode_vote_response), |body| {
         encode_vote_response(&decode_vote_response(body).unwrap())
@@ -171,31 +179,75 @@ fn add_questions(all: &mut Messages) {
     });
 }
 
-fn messages() -> Messages {
-    use Kind::*;
-    let mut all = Messages::default();
-    let kinds = [Append, AppendStream, Vote, PreVote, Transfer, SnapshotBegin, SnapshotChunk];
-    let more = [SnapshotInstall, Introduce, Announce, Join, Digest, ModuleReady, Levels];
+fn add_envelopes(all: &mut Messages, kinds: impl IntoIterator<Item = Kind>) {
     let envelope = |kind| Envelope { cluster: [9; 16], from: name(1), to: name(2), kind };
-    let envelopes = kinds.into_iter().chain(more).map(|kind| envelope(kind).encode(b"body"));
+    let envelopes = kinds.into_iter().map(|kind| envelope(kind).encode(b"body"));
     all.add("envelope", envelopes, |frame| {
         let (envelope, body) = Envelope::decode(frame).unwrap();
         envelope.encode(body)
     });
-    add_raft_messages(&mut all);
-    add_snapshot_messages(&mut all);
-    add_member_messages(&mut all);
-    add_questions(&mut all);
-    all
+}
+
+fn add_seat_messages(all: &mut Messages) {
+    let request = SeatRequest { seat: 4, member: member(), cluster_name: "cluster".to_owned() };
+    all.add("seat", [request.encode()], |body| {
+        SeatRequest::decode(4, body).unwrap().encode().into()
+    });
+    let answers = [
+        SeatAnswer::Seated { cluster: [9; 16], node: 1004 },
+        SeatAnswer::NoCluster,
+        SeatAnswer::NoLeader { reason: "reason".to_owned() },
+        SeatAnswer::NotLeader { leader: "leader".to_owned() },
+        SeatAnswer::Refused { reason: "reason".to_owned() },
+    ];
+    all.add("seated", answers.iter().map(SeatAnswer::encode), |body| {
+        SeatAnswer::decode(body).unwrap().encode()
+    });
 }
 
 #[test]
 fn messages_have_the_bytes_of_release_386b63d() {
-    let mut lines = String::new();
-    for (name, bytes, round_trip) in messages().0 {
-        assert_eq!(round_trip(&bytes), bytes, "{name}");
-        lines += &format!("{name} {bytes:x}\n");
+    use Kind::*;
+    let mut all = Messages::default();
+    let kinds = [Append, AppendStream, Vote, PreVote, Transfer, SnapshotBegin, SnapshotChunk];
+    let more = [SnapshotInstall, Introduce, Announce, Join, Digest, ModuleReady, Levels];
+    add_envelopes(&mut all, kinds.into_iter().chain(more));
+    add_raft_messages(&mut all);
+    add_snapshot_messages(&mut all);
+    add_member_messages(&mut all);
+    add_questions(&mut all);
+    all.assert_bytes(include_str!("../../tests/releases/386b63d-messages.hex"));
+}
+
+#[test]
+fn later_messages_have_the_bytes_of_release_c2d24d7b() {
+    use Kind::{Form, IntroduceToForm, ReadIndex, TakeSeat};
+    let mut all = Messages::default();
+    add_envelopes(&mut all, [TakeSeat, IntroduceToForm, Form, ReadIndex, Kind::LeaderLoss]);
+    add_seat_messages(&mut all);
+    let losses = [(true, false), (false, true)].map(|(is_gone, is_fit)| LeaderLoss {
+        vote: vote(),
+        last_log_id: Some(log_id(9)),
+        is_gone,
+        is_fit,
+    });
+    all.add("leader-loss", losses.iter().map(LeaderLoss::encode), |body| {
+        LeaderLoss::decode(body).unwrap().encode()
+    });
+    all.assert_bytes(include_str!("../../tests/releases/c2d24d7b-messages.hex"));
+}
+
+#[test]
+fn transfer_ends_only_the_lease_of_the_leader_in_the_term_before() {
+    let mut request = VoteRequest::new(Vote::new(8, 3), Some(log_id(9)));
+    let ordinary = encode_vote_request(&request);
+    request.leadership_transfer_from = Some(vote());
+    let transfer = encode_vote_request(&request);
+    let ended_lease = |body, own| decode_vote_request(body, own).unwrap().leadership_transfer_from;
+
+    assert_eq!(ended_lease(&transfer, vote()), Some(vote()));
+    assert_eq!(ended_lease(&ordinary, vote()), None);
+    for other in [Vote::new_committed(6, 2), Vote::new_committed(8, 1), Vote::new(7, 1)] {
+        assert_eq!(ended_lease(&transfer, other), None, "{other}");
     }
-    let released = include_str!("../../tests/releases/386b63d-messages.hex");
-    assert!(lines == released, "older nodes expect other bytes than these:\n{lines}");
 }

@@ -91,6 +91,7 @@ impl InMemoryLog {
     }
 
     pub(super) fn enqueue(&mut self, write: LogWrite, bytes: usize, done: Option<OnDurable>) {
+        debug_assert!(self.failure.is_none(), "a failed log takes no further write");
         self.newest_sequence += 1;
         self.unsynced_bytes += bytes;
         self.queue.push(QueuedWrite { sequence: self.newest_sequence, write, done, bytes });
@@ -103,6 +104,7 @@ impl InMemoryLog {
                 self.first = first.position.index;
                 self.tail = LogTail::new(self.first);
             }
+            debug_assert!(self.last < Some(first.position), "the terms in a log never fall");
             self.last = Some(last.position);
             self.tail.append(self.newest_sequence + 1, &entries);
         }
@@ -146,6 +148,11 @@ impl InMemoryLog {
                 format!("to truncate from {from} on: entries up to {} are purged", self.first);
             return Err(Error::request(what));
         }
+        if let Some(committed) = self.committed.filter(|committed| committed.index >= from) {
+            let index = committed.index;
+            let what = format!("to truncate from {from} on: entries up to {index} are committed");
+            return Err(Error::request(what));
+        }
         let from = from.max(self.first);
         self.last = if from == self.first { self.purged } else { last };
         self.tail.truncate(from);
@@ -159,6 +166,7 @@ impl InMemoryLog {
         if self.purged.is_some_and(|purged| purged.index >= last.index) {
             return;
         }
+        debug_assert!(Some(last.index) <= self.purge_floor, "only flushed entries are purged");
         let first = last.index + 1;
         self.purged = Some(last);
         if first >= self.end() {
@@ -171,6 +179,7 @@ impl InMemoryLog {
     }
 
     pub(super) fn save_committed(&mut self, position: LogPosition) {
+        debug_assert!(self.committed <= Some(position), "a committed entry stays committed");
         self.committed = Some(position);
         self.committed_is_unsaved = true;
     }
@@ -194,7 +203,11 @@ impl InMemoryLog {
         for queued in &batch.writes {
             self.unsynced_bytes -= queued.bytes;
             match &queued.write {
-                LogWrite::Vote(vote) => self.vote = Some(*vote),
+                LogWrite::Vote(vote) => {
+                    let old_term = self.vote.map_or(0, |old| old.term);
+                    debug_assert!(old_term <= vote.term, "the term of the vote never falls");
+                    self.vote = Some(*vote);
+                }
                 LogWrite::Cluster(cluster) => self.identity.cluster = *cluster,
                 LogWrite::Append(_) | LogWrite::Truncate { .. } | LogWrite::Purge(_) => {}
             }

@@ -188,6 +188,18 @@ async fn a_full_disk_stops_the_log_and_loses_nothing_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn committed_entries_are_not_truncated() {
+    let log = open(&MemoryDisk::new());
+    append_and_wait(&log, (0..4).map(|index| entry(1, index, 10)).collect()).await;
+    log.save_committed(id(1, 2)).unwrap();
+    let error = log.truncate_after(Some(id(1, 1))).unwrap_err();
+    assert!(error.to_string().contains("entries up to 2 are committed"), "{error}");
+    assert_eq!(log.bounds().end, 4);
+    log.truncate_after(Some(id(1, 2))).unwrap();
+    assert_eq!(log.bounds().end, 3);
+}
+
+#[tokio::test(start_paused = true)]
 async fn appends_with_a_gap_are_refused() {
     let log = open(&MemoryDisk::new());
     append_and_wait(&log, vec![entry(1, 0, 1), entry(1, 1, 1)]).await;

@@ -131,6 +131,11 @@ fn entry_count(queued: &QueuedWrite) -> u64 {
 
 impl LogShared {
     fn complete(&self, batch: WriteBatch) {
+        let earlier = self.progress.borrow().durable;
+        debug_assert!(
+            batch.writes.iter().zip(earlier + 1..).all(|(queued, next)| queued.sequence == next),
+            "writes become durable in the order of the calls"
+        );
         self.in_memory().complete(&batch, self.config.tail_bytes);
         if let Some(queued) = batch.writes.last() {
             let durable = queued.sequence;

@@ -1,0 +1,132 @@
+//! Stops this node if its leader lacks an entry that this node knows to be committed.
+//!
+//! Raft rules that out, unless a voter has lost entries that it had acknowledged, for example with an older
+//! copy of its disk. openraft does not compare entries up to its commit index. It would continue the log of this
+//! node with the entries of another history, and the data of the nodes would differ.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use openraft::raft::AppendEntriesRequest;
+use quorate_core::state::Fault;
+use quorate_storage::{LogPosition, marker_file};
+
+use super::Refused;
+use super::peer_server::{PeerServiceDeps, refused};
+use crate::encoding::{to_position, to_raft_vote};
+use crate::types::{LogId, TypeConfig, Vote};
+
+/// Keeps the node from starting again. Otherwise a snapshot could replace the only copy of the entries.
+pub const MARKER_FILE: &str = "entries-lost";
+
+/// Returns the fault of a node whose committed entries the cluster has lost. `evidence` is the text of
+/// [`MARKER_FILE`].
+pub fn fault(evidence: &str) -> Fault {
+    Fault::for_operator(format!(
+        "the cluster has lost committed entries: {evidence}. Another node has probably started with an older \
+         copy of its data directory. This node may have the only copy of acknowledged commands. To go on with \
+         its data, stop all nodes and run `quorate repair quorum` here. To go on with the data of the others, \
+         replace this node"
+    ))
+}
+
+/// Checks each message of a leader before openraft sees it.
+#[derive(Clone)]
+pub(super) struct CommitGuard {
+    deps: Arc<PeerServiceDeps>,
+    has_found_loss: Arc<AtomicBool>,
+}
+
+impl CommitGuard {
+    pub(super) fn new(deps: Arc<PeerServiceDeps>) -> Self {
+        Self { deps, has_found_loss: Arc::default() }
+    }
+
+    pub(super) async fn check_append(
+        &self,
+        append: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), Refused> {
+        let entries = append.entries.iter().map(|entry| entry.log_id);
+        let log_ids = entries.chain(append.prev_log_id).chain(append.leader_commit);
+        self.check(append.vote, log_ids).await
+    }
+
+    /// Refuses a message of `leader`, and fails this node, if a log with these `log_ids` lacks a committed entry.
+    pub(super) fn check(
+        &self,
+        leader: Vote,
+        mut log_ids: impl Iterator<Item = LogId>,
+    ) -> impl Future<Output = Result<(), Refused>> {
+        let PeerServiceDeps { log, state, .. } = &*self.deps;
+        let committed = log.committed().max(state.applied());
+        let has_other_log = committed.is_some_and(|committed| {
+            log_ids.any(|log_id| !fit_in_one_log(to_position(log_id), committed))
+        });
+        self.judge(leader, committed, has_other_log)
+    }
+
+    async fn judge(
+        &self,
+        leader: Vote,
+        committed: Option<LogPosition>,
+        has_other_log: bool,
+    ) -> Result<(), Refused> {
+        const REFUSAL: &str = "the cluster has lost entries that this node knows to be committed";
+        if self.has_found_loss.load(Ordering::Relaxed) {
+            return Err(refused(REFUSAL));
+        }
+        let Some(committed) = committed else { return Ok(()) };
+        let shows_loss = |own: Vote| {
+            // A leader of an earlier term may lack entries. openraft refuses it.
+            let is_current = leader.leader_id.term >= own.leader_id.term;
+            is_current && has_other_log || is_second_leader(leader, own, committed)
+        };
+        // The vote on disk is quicker to read, but it may be out of date.
+        let saved = self.deps.log.vote().map(to_raft_vote);
+        if !saved.is_some_and(shows_loss) {
+            return Ok(());
+        }
+        if !shows_loss(self.deps.consensus.vote().await.map_err(refused)?) {
+            return Ok(());
+        }
+        if !self.has_found_loss.swap(true, Ordering::Relaxed) {
+            self.stop_node(leader, committed);
+        }
+        Err(refused(REFUSAL))
+    }
+
+    /// Writes the marker, and then fails the node. This continues if the connection of the leader breaks.
+    fn stop_node(&self, leader: Vote, committed: LogPosition) {
+        let evidence = format!(
+            "node {} leads in term {}, but lacks entry {} of term {}",
+            leader.leader_id.voted_for, leader.leader_id.term, committed.index, committed.term
+        );
+        let deps = Arc::clone(&self.deps);
+        let _detached = self.deps.driver.task(async move {
+            let fault = fault(&evidence);
+            let disk = Arc::clone(&deps.disk);
+            let mark = move || marker_file::write(&*disk, MARKER_FILE, &evidence);
+            if let Err(error) = deps.driver.blocking(mark).await {
+                tracing::error!(%error, "cannot mark the data directory");
+            }
+            deps.consensus.fail(fault);
+        });
+    }
+}
+
+/// Returns true if one log can have both entries: it has one entry at each index, and its terms never fall.
+fn fit_in_one_log(entry: LogPosition, other: LogPosition) -> bool {
+    match entry.index.cmp(&other.index) {
+        std::cmp::Ordering::Less => entry.term <= other.term,
+        std::cmp::Ordering::Equal => entry.term == other.term,
+        std::cmp::Ordering::Greater => entry.term >= other.term,
+    }
+}
+
+/// Returns true if the `committed` entry is of the term of `leader`, but came from another node. A voter has then
+/// forgotten its vote, and the two leaders have given the same log ids to different entries.
+fn is_second_leader(leader: Vote, own: Vote, committed: LogPosition) -> bool {
+    let term = leader.leader_id.term;
+    let is_same_term = committed.term == term && own.leader_id.term == term;
+    is_same_term && own.leader_id.voted_for != leader.leader_id.voted_for
+}

@@ -1,0 +1,115 @@
+//! Ends a stream of appends that brings no progress, so that openraft opens a new one.
+//!
+//! Nothing else notices such a stream. Its connection shows signs of life, and heartbeats take another way.
+
+use std::time::Duration;
+
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt};
+use openraft::LogIdOptionExt as _;
+use openraft::errors::{NetworkError, RPCError};
+use openraft::raft::AppendResult;
+use quorate_runtime::drive::{Driver, Instant};
+use quorate_storage::log::LogStore;
+
+use super::peer_client::Rpc;
+use crate::types::{NodeId, TypeConfig};
+
+type Answer = Rpc<AppendResult<TypeConfig>>;
+
+const PATIENCE_MIN: Duration = Duration::from_secs(5);
+
+/// The time that a follower gets to acknowledge the next entry.
+///
+/// The time doubles after each stall, because a slow link may need longer for a single append. Quick progress
+/// resets it.
+#[derive(Debug)]
+pub(super) struct Patience(Duration);
+
+impl Default for Patience {
+    fn default() -> Self {
+        Self(PATIENCE_MIN)
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("node {node} has acknowledged no entry for {seconds} s, and gets a new stream")]
+struct Stalled {
+    node: NodeId,
+    seconds: u64,
+}
+
+impl Patience {
+    /// Passes on the answers of a stream whose appends begin at `first_index`. Ends after an error, which may be
+    /// a stall.
+    pub(super) fn end_at_stall(
+        &mut self,
+        answers: BoxStream<'static, Answer>,
+        node: NodeId,
+        first_index: u64,
+        log: LogStore,
+        driver: Driver,
+    ) -> impl Stream<Item = Answer> {
+        let watched = WatchedStream {
+            patience: self,
+            answers,
+            node,
+            log,
+            driver,
+            next_index: first_index,
+            lacks_since: None,
+        };
+        stream::unfold(Some(watched), |watched| async {
+            let mut watched = watched?;
+            let answer = watched.next().await?;
+            let rest = if answer.is_ok() { Some(watched) } else { None };
+            Some((answer, rest))
+        })
+    }
+}
+
+struct WatchedStream<'a> {
+    patience: &'a mut Patience,
+    answers: BoxStream<'static, Answer>,
+    node: NodeId,
+    log: LogStore,
+    driver: Driver,
+    /// The first entry that the follower has not acknowledged.
+    next_index: u64,
+    /// The time from which the log has had this entry. `None` while the follower has all entries.
+    lacks_since: Option<Instant>,
+}
+
+impl WatchedStream<'_> {
+    async fn next(&mut self) -> Option<Answer> {
+        let stall = async {
+            self.log.wait_for_entry(self.next_index).await;
+            let now = self.driver.now();
+            let waited = now.saturating_duration_since(*self.lacks_since.get_or_insert(now));
+            self.driver.sleep(self.patience.0.saturating_sub(waited)).await;
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = self.answers.next() => answer?,
+            () = stall => Err(self.give_up()),
+        };
+        if let Ok(Ok(matched)) = &answer
+            && matched.next_index() > self.next_index
+        {
+            self.next_index = matched.next_index();
+            let now = self.driver.now();
+            let waited = now.saturating_duration_since(self.lacks_since.take().unwrap_or(now));
+            if waited < PATIENCE_MIN {
+                *self.patience = Patience::default();
+            }
+        }
+        Some(answer)
+    }
+
+    fn give_up(&mut self) -> RPCError<TypeConfig> {
+        let stalled = Stalled { node: self.node, seconds: self.patience.0.as_secs() };
+        tracing::warn!("{stalled}");
+        self.patience.0 *= 2;
+        RPCError::Network(NetworkError::new(&stalled))
+    }
+}

@@ -1,0 +1,74 @@
+//! A cluster that has lost committed entries, because a voter has returned with an older copy of its disk.
+
+use std::sync::Arc;
+
+use quorate_node::StartError;
+use quorate_node::repair::new_cluster::Survivor;
+use quorate_runtime::drive::Driver;
+use quorate_storage::memory_disk::MemoryDisk;
+
+use crate::memory::{Cluster, done, get, set, value};
+
+/// The term of the lost entries, compared with the last one that the older copy knows.
+#[derive(Clone, Copy, PartialEq)]
+enum LostTerm {
+    Same,
+    /// The nodes that go on elect another leader in this term.
+    Next,
+}
+
+/// Lets nodes 2 and 3 go on without a command that nodes 1 and 2 had acknowledged, and write `later_commands`.
+/// Returns them, and the disk of node 1.
+async fn lose_entries(lost_term: LostTerm, later_commands: u64) -> (Cluster, MemoryDisk) {
+    let mut cluster = Cluster::start().await;
+    cluster.make_leader(if lost_term == LostTerm::Same { 1 } else { 2 }).await;
+    cluster.wait_until_equal().await;
+    let absent = cluster.stop_node(3).await;
+    let older_copy = cluster.hosts[&2].disk.copy();
+    cluster.make_leader(1).await;
+    let (mut client, _) = cluster.create_session().await;
+    for number in 1..=5 {
+        assert_eq!(client.call(number, set("a", "acknowledged")).await, done());
+    }
+    let complete = cluster.kill_node(1).await;
+    cluster.kill_node(2).await;
+
+    cluster.start_node(2, older_copy).await;
+    cluster.start_node(3, absent).await;
+    let (mut client, _) = cluster.create_session().await;
+    for number in 1..=later_commands {
+        assert_eq!(client.call(number, set("b", "later")).await, done());
+    }
+    (cluster, complete)
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_stops_if_its_leader_lacks_a_committed_entry() {
+    for lost_term in [LostTerm::Same, LostTerm::Next] {
+        // The log of the new leader ends before the lost entries, among them, or after them.
+        for later_commands in [0, 2, 40] {
+            let (mut cluster, complete) = lose_entries(lost_term, later_commands).await;
+            cluster.start_node(1, complete).await;
+            let (fault, _) = cluster.fail_node(1).await;
+            assert!(fault.needs_operator, "{fault}");
+            assert!(fault.message.contains("the cluster has lost committed entries"), "{fault}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_keeps_lost_entries_until_a_repair_begins_a_cluster_with_them() {
+    let (mut cluster, complete) = lose_entries(LostTerm::Same, 40).await;
+    cluster.start_node(1, complete).await;
+    let (_, complete) = cluster.fail_node(1).await;
+    let error = cluster.try_start_node(1, complete.clone(), |_| ()).await.unwrap_err();
+    assert!(matches!(error, StartError::EntriesLost(_)) && error.needs_operator(), "{error}");
+
+    cluster.stop_node(2).await;
+    cluster.stop_node(3).await;
+    let survivor = Survivor::inspect(Arc::new(complete.clone()), Driver::simulation(1001, 0));
+    survivor.await.unwrap().begin_cluster().await.unwrap();
+    cluster.start_node(1, complete).await;
+    let (mut client, _) = cluster.create_session().await;
+    assert_eq!(client.call(1, get("a")).await, value("acknowledged"));
+}
