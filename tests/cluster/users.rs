@@ -226,6 +226,12 @@ async fn users_reach_only_calls_and_queries_within_their_limits() {
     assert!(end.kind == "end" && end.data["status"] == 401, "{end:?}");
 }
 
+/// A token that comes before the first keys would use up the fetch of this minute.
+async fn wait_for_keys(cluster: &Cluster) {
+    let has_keys = async || cluster.output(NODE).contains("got the keys").then_some(());
+    wait_for("the node has the keys", has_keys).await.unwrap();
+}
+
 #[tokio::test]
 async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
     let (old, new) = (Key::ed25519("old"), Key::p256("new"));
@@ -236,6 +242,7 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
     let status = async |cluster: &Cluster, token: &str| {
         post(cluster, NODE, "/v1/call/c", &bearer(token)).await.0
     };
+    wait_for_keys(&cluster).await;
     assert_eq!(status(&cluster, &old_token).await, 200);
     provider.publish(&[&new]);
     assert_eq!(
@@ -249,6 +256,7 @@ async fn logins_go_on_while_the_provider_changes_its_key_or_is_down() {
         cluster.restart_node(NODE).unwrap();
         cluster.wait_until_ready(NODE).await.unwrap();
         if has_keys {
+            wait_for_keys(&cluster).await;
             assert_eq!(status(&cluster, &new_token).await, 200);
             provider.go_down();
             assert_eq!(status(&cluster, &old_token).await, 401);
@@ -274,9 +282,7 @@ async fn new_key_is_found_for_a_token_that_names_none() {
     let (old, new) = (Key::ed25519("old"), Key::ed25519("new"));
     let provider = Provider::start(&[&old]).await;
     let (cluster, _module) = start(settings(1, provider.table())).await;
-    // A token that comes before the first keys would use up the fetch of this minute.
-    let has_keys = async || cluster.log(NODE).contains("got the keys").then_some(());
-    wait_for("the node has the keys", has_keys).await.unwrap();
+    wait_for_keys(&cluster).await;
     for key in [old, new] {
         provider.publish(&[&key]);
         let token = token(&json!({"alg": "EdDSA"}), &provider.claims("ann"), &key.sign);

@@ -1,6 +1,7 @@
 //! A cluster that has lost committed entries, because a voter has returned with an older copy of its disk.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_node::StartError;
 use quorate_node::repair::new_cluster::Survivor;
@@ -22,6 +23,8 @@ enum LostTerm {
 async fn lose_entries(lost_term: LostTerm, later_commands: u64) -> (Cluster, MemoryDisk) {
     let mut cluster = Cluster::start().await;
     cluster.make_leader(if lost_term == LostTerm::Same { 1 } else { 2 }).await;
+    // A repair reads the members from the state, which is flushed after 5 s.
+    tokio::time::sleep(Duration::from_secs(6)).await;
     cluster.wait_until_equal().await;
     let absent = cluster.stop_node(3).await;
     let older_copy = cluster.hosts[&2].disk.copy();
