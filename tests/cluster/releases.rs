@@ -6,3 +6,4 @@ mod interfaces;
 mod projects;
 mod rolling;
 mod rolling_application;
+mod rolling_leaders;

@@ -1,4 +1,7 @@
-//! A module with each attribute of `#[module]`, each collection and each stored type, and what it stores.
+//! Two modules with each attribute of `#[module]`, each collection and each stored type, and what they store.
+
+#[path = "bank.rs"]
+mod bank;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,7 +9,9 @@ use std::time::Duration;
 
 use quorate_guest::prelude::*;
 use quorate_guest::{Sender, User};
-use quorate_sim::Sim;
+use quorate_sim::{Services, Sim};
+
+use self::bank::*;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Parcel {
@@ -166,29 +171,63 @@ fn note(cx: &mut Context<Depot>, event: &str) -> Result<()> {
     EVENTS.insert(cx, event).map(drop)
 }
 
-/// Runs the module. Returns the result of each step, and the keys and timers that it has changed.
+/// Runs both modules. Returns the result of each step, and the keys and timers that it has changed.
 pub fn transcript() -> String {
+    depot_transcript() + &bank_transcript()
+}
+
+#[derive(Default)]
+struct Transcript {
+    text: String,
+    stored: Vec<String>,
+}
+
+impl Transcript {
+    fn record(&mut self, step: &str, stored: Vec<String>) {
+        writeln!(self.text, "{step}").unwrap();
+        for (sign, lines, others) in [('-', &self.stored, &stored), ('+', &stored, &self.stored)] {
+            for line in lines.iter().filter(|line| !others.contains(line)) {
+                writeln!(self.text, "  {sign} {line}").unwrap();
+            }
+        }
+        self.stored = stored;
+    }
+}
+
+fn shown(bytes: &[u8]) -> String {
+    bytes.escape_ascii().to_string().replace("\\\"", "\"")
+}
+
+/// Returns a line for each key and each timer.
+fn stored<M>(sim: &mut Sim<M>) -> Vec<String> {
+    let data = sim.state().into_iter();
+    let data = data.map(|(key, value)| format!("{} = {}", shown(&key), shown(&value)));
+    let timers = sim.machine().timers().unwrap().into_iter();
+    let timers = timers
+        .map(|(due, key)| format!("timer {} at {} s", shown(&key), due.as_micros() / 1_000_000));
+    data.chain(timers).map(|line| line.trim_end().to_owned()).collect()
+}
+
+/// Hides the digits of marks, of the keys of jobs, and of times in microseconds. They depend on log indexes.
+fn masked(line: &str) -> String {
+    let words = line.split_inclusive(|char: char| !char.is_ascii_alphanumeric());
+    let mask = |word: &str| {
+        let rest = word.trim_start_matches(|char| matches!(char, '0'..='9' | 'a'..='f'));
+        match word.len() - rest.len() {
+            digits @ (16 | 32) => format!("<{digits} digits>{rest}"),
+            _ => word.to_owned(),
+        }
+    };
+    words.map(mask).collect()
+}
+
+fn depot_transcript() -> String {
     let mut sim = Sim::native::<Depot>();
     // The start may take another number of log entries, each of which takes a microsecond.
     sim.advance(Duration::from_micros(1000 - sim.time().as_micros() % 1000));
     let worker = sim.session(&[("drive", "v1"), ("work-slots", "2")]);
-    let shown = |bytes: &[u8]| bytes.escape_ascii().to_string().replace("\\\"", "\"");
-    let (mut text, mut before) = (String::new(), Vec::new());
-    let mut record = |sim: &mut Sim<Depot>, step: String| {
-        let data =
-            sim.state().into_iter().map(|(key, it)| format!("{} = {}", shown(&key), shown(&it)));
-        let timers = sim.machine().timers().unwrap().into_iter().map(|(due, key)| {
-            format!("timer {} at {} s", shown(&key), due.as_micros() / 1_000_000)
-        });
-        let after: Vec<String> = data.chain(timers).map(|it| it.trim_end().to_owned()).collect();
-        writeln!(text, "{step}").unwrap();
-        for (sign, lines, others) in [('-', &before, &after), ('+', &after, &before)] {
-            for line in lines.iter().filter(|line| !others.contains(line)) {
-                writeln!(text, "  {sign} {line}").unwrap();
-            }
-        }
-        before = after;
-    };
+    let mut transcript = Transcript::default();
+    let mut record = |sim: &mut Sim<Depot>, step: String| transcript.record(&step, stored(sim));
 
     let sent = [sim.as_user("ann").send(Some(9_u32)), sim.as_user("ann").send(None)];
     record(&mut sim, format!("users send {sent:?}"));
@@ -221,5 +260,100 @@ pub fn transcript() -> String {
     record(&mut sim, "70 s pass".to_owned());
     sim.expire(worker);
     record(&mut sim, "the worker dies".to_owned());
-    text
+    transcript.text
+}
+
+/// The account bob belongs to partition 1. The accounts ann and nobody belong to partition 2.
+fn bank_transcript() -> String {
+    let mut services = Services::new(1);
+    let bank = services.add("bank", 2, Sim::native::<Bank>);
+    let audit = services.add("audit", 1, Sim::native::<Bank>);
+    let mut transcript = Transcript::default();
+    let mut record = |services: &mut Services, step: &str| {
+        let mut lines = Vec::new();
+        for (name, service, partition) in
+            [("bank", &bank, 1), ("bank", &bank, 2), ("audit", &audit, 1)]
+        {
+            let own = stored(services.partition(service, partition));
+            lines.extend(own.iter().map(|line| format!("{name} {partition}: {}", masked(line))));
+        }
+        transcript.record(&masked(step), lines);
+    };
+    let call = |services: &mut Services, partition: u32, command: &str| {
+        let machine = services.partition(&bank, partition).machine();
+        let response = machine.command_without_session(command.as_bytes()).unwrap().unwrap();
+        format!("{command} -> {}", shown(&response))
+    };
+    record(&mut services, "the services start");
+
+    // The first messages wait for the count of the receiver. The later ones go straight to their pair.
+    for _round in 0..2 {
+        for (partition, command) in [
+            (1, r#"{"open":{"account":"bob","balance":100}}"#),
+            (2, r#"{"open":{"account":"ann","balance":100}}"#),
+            (1, r#"{"transfer":{"from":"bob","to":"ann","amount":1}}"#),
+            (1, r#"{"transfer":{"from":"bob","to":"nobody","amount":2}}"#),
+            (2, r#"{"transfer":{"from":"ann","to":"bob","amount":4}}"#),
+            (2, r#"{"suspect":{"account":"ann"}}"#),
+        ] {
+            let step = call(&mut services, partition, command);
+            record(&mut services, &step);
+        }
+        for query in [
+            r#"{"quorate.place":null}"#,
+            r#"{"quorate.outbox":null}"#,
+            r#"{"quorate.inbox":null}"#,
+            r#"{"quorate.batch":{"service":"self","partition":0,"limit":10}}"#,
+        ] {
+            let answer = services.partition(&bank, 1).query_bytes(query.as_bytes()).unwrap();
+            record(&mut services, &format!("{query} -> {}", shown(&answer)));
+        }
+        services.deliver().unwrap();
+        record(&mut services, "the relay delivers");
+    }
+    let misplaced = services.partition(&bank, 1).balance("ann").unwrap_err();
+    assert_eq!(misplaced.code(), Some(0xffff_000e));
+
+    for command in [
+        r#"{"transfer":{"from":"bob","to":"ann","amount":8}}"#,
+        r#"{"quorate.return":{"service":"self","partition":2,"up-to":5,"without-receiver":true}}"#,
+        r#"{"open":{"account":"cat","balance":0}}"#,
+        r#"{"print":{"account":"bob"}}"#,
+        r#"{"print":{"account":"bob"}}"#,
+        r#"{"print":{"account":"cat"}}"#,
+        r#"{"print":{"account":"cat"}}"#,
+    ] {
+        let step = call(&mut services, 1, command);
+        record(&mut services, &step);
+    }
+    let capabilities =
+        [("work-on", "statements"), ("work-slots", "4"), ("quorate.client", "printer")];
+    let worker = services.partition(&bank, 1).session(&capabilities);
+    let requests = services.partition(&bank, 1).requests_bytes(worker);
+    let requests: Vec<_> = requests.iter().map(|request| shown(&request.payload)).collect();
+    record(&mut services, &format!("requests\n  {}", requests.join("\n  ")));
+    for report in [
+        r#"{"job":1,"outcome":"done","result":3}"#,
+        r#"{"job":2,"outcome":"done","result":4,"later":true,"error":"not now"}"#,
+        r#"{"job":3,"outcome":"given-up","error":"no printer"}"#,
+        r#"{"job":4,"outcome":"running"}"#,
+        r#"{"job":4,"outcome":"failed","error":"no paper"}"#,
+    ] {
+        let command = format!(r#"{{"quorate.jobs.statements":{report}}}"#);
+        let response = services.partition(&bank, 1).call_bytes(worker, command.as_bytes()).unwrap();
+        record(&mut services, &format!("{command} -> {}", shown(&response)));
+    }
+    services.partition(&bank, 1).close(worker);
+    services.advance(Duration::from_secs(7 * 24 * 3600));
+    record(&mut services, "a week passes");
+    let count = services.partition(&bank, 1).work_on(&STATEMENTS, |_, _| Ok(5)).unwrap();
+    record(&mut services, &format!("a worker does {count} job"));
+
+    let first = services.partition(&bank, 1).events(None, None).unwrap();
+    let query = format!(r#"{{"events":{{"until":"{}"}}}}"#, first.next.unwrap());
+    let again = services.partition(&bank, 1).query_bytes(query.as_bytes()).unwrap();
+    // The cursor is no random number, so it needs no mask.
+    writeln!(transcript.text, "{query} -> {}", shown(&again)).unwrap();
+    assert_eq!(services.partition(&bank, 2).as_visitor().balance("ann"), Ok(97));
+    transcript.text
 }

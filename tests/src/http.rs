@@ -40,15 +40,26 @@ impl AdminClient {
 
     /// Sends a GET request, and returns the status code and the body.
     pub(crate) async fn get(&self, address: SocketAddr, path: &str) -> Result<(u16, String)> {
+        self.send(address, "GET", path, "").await
+    }
+
+    /// Sends a request, and returns the status code and the body.
+    pub(crate) async fn send(
+        &self,
+        address: SocketAddr,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<(u16, String)> {
         let exchange = async {
             let stream = TcpStream::connect(address).await?;
             match self.tls.clone() {
                 Some(tls) => {
                     let name = ServerName::try_from("node")?;
                     let stream = TlsConnector::from(tls).connect(name, stream).await?;
-                    exchange(stream, "GET", path, "", "").await
+                    exchange(stream, method, path, "", body).await
                 }
-                None => exchange(stream, "GET", path, "", "").await,
+                None => exchange(stream, method, path, "", body).await,
             }
         };
         complete(&format!("{address}{path}"), exchange).await

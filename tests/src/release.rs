@@ -11,6 +11,7 @@ use anyhow::{Result, ensure};
 
 pub use self::comparison::{WITHOUT_SUBJECT, families, missing};
 pub use self::replay::Replay;
+use crate::released_binary;
 
 /// Returns the directory of a release.
 #[must_use]
@@ -30,6 +31,17 @@ pub fn versions() -> Vec<String> {
     versions.sort_by_key(|version| (version.len(), version.clone()));
     assert!(!versions.is_empty(), "{} has no release", directory("").display());
     versions
+}
+
+/// Returns the `quorate` of the last release. The first call builds it, as [`released_binary`] does.
+///
+/// # Panics
+/// Panics if the history lacks its commit, or if the build fails.
+#[must_use]
+pub fn last_binary() -> PathBuf {
+    let commit = texts("commit").pop().expect("there is a release");
+    let binary = released_binary(commit.trim()).expect("the last release can be built");
+    binary.expect("the history has the last release")
 }
 
 /// Returns the text of this file in each frozen release.

@@ -1,4 +1,7 @@
 //! A cluster of release 386b63d is upgraded node by node, while clients count.
+//!
+//! Unlike the last release, it has lower feature levels, an older revision of the session protocol, and fewer kinds
+//! of calls between nodes.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,15 +1,12 @@
 //! A cluster of the last release is upgraded node by node, with users, live queries and a running backup.
 
 use std::cell::{Cell, RefCell};
-use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
 use quorate_client::protocol::NodeId;
 use quorate_tests::events::Events;
-use quorate_tests::{
-    Cluster, Profile, Settings, quorate_binary, release, released_binary, wait_for, wait_until,
-};
+use quorate_tests::{Cluster, Profile, Settings, quorate_binary, release, wait_for, wait_until};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -34,9 +31,7 @@ struct Load {
 #[tokio::test]
 #[ignore = "soak"]
 async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_backup() {
-    let last = release::directory(&release::versions().pop().unwrap());
-    let commit = fs::read_to_string(last.join("commit")).unwrap();
-    let old = released_binary(commit.trim()).unwrap().expect("the history has the last release");
+    let old = release::last_binary();
     let new = quorate_binary(Profile::current()).unwrap();
     let key = Key::ed25519("key");
     let provider = Provider::start(&[&key]).await;
@@ -62,7 +57,7 @@ async fn cluster_of_the_last_release_is_upgraded_with_users_live_queries_and_a_b
             cluster.set_binary(NodeId(node), binary);
             cluster.restart_node(NodeId(node)).unwrap();
             cluster.wait_until_ready(NodeId(node)).await.unwrap();
-            // With the last node, the level rises, and the old CLI cannot replay the log.
+            // With the last node, the level may rise. Then the old CLI cannot replay the log.
             use_each_leader(&cluster, if node == 3 { &new } else { &old }, &load).await;
         }
         // The new backup continues the archive of the old one.

@@ -4,7 +4,7 @@ import asyncio
 import sys
 import time
 
-from depot import AsyncDepot, Depot, NoParcelError, Parcel, QuorateError
+from depot import AsyncDepot, Depot, JobAttempt, NoParcelError, Parcel, PrintsJobResult, PrintsPayload, QuorateError
 
 owner = f"py-{time.time()}"
 client, user = Depot(*sys.argv[1:]), Depot(*sys.argv[1:], token=lambda: f"dev:{owner}")
@@ -24,9 +24,34 @@ assert user.send_parcel(idempotency_key=owner) == user.send_parcel(idempotency_k
 for page in user.live.parcels(owner=owner):
     parcel: Parcel = page["items"][0]
     assert parcel["large"][1] == 2**64 - 1 and parcel["size"] == "letter"
+    assert parcel["due"].year == 2039 and parcel["due"].microsecond == 552_250
     if page["next"] is not None:
         break
     user.send_parcel()
 
 job = client.query.job(asyncio.run(AsyncDepot(*sys.argv[1:]).deliver(3)))
 assert job is not None and job["state"] == "waiting"
+assert Depot(*sys.argv[1:], token=lambda: None).query.stock(owner) == 0
+
+
+async def print_label(payload: PrintsPayload, attempt: JobAttempt) -> PrintsJobResult:
+    assert len(attempt.key) == 32
+    return {"pages": payload["label"]}
+
+
+async def main() -> None:
+    routed = AsyncDepot(partitions=[sys.argv[1:]])
+    own = routed.partition_of(owner)
+    ids = await asyncio.gather(*(own.send_parcel() for _ in range(5)))
+    assert ids == list(range(ids[0], ids[0] + 5)), "commands in the order of their calls"
+
+    printing = await routed.label(shelf=owner)
+    working = asyncio.create_task(routed.work.prints(print_label))
+    async for is_printed in own.live.is_printed(printing):
+        if is_printed:
+            break
+    working.cancel()
+    await asyncio.wait([working])
+
+
+asyncio.run(main())

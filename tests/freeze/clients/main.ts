@@ -22,12 +22,29 @@ async function main(): Promise<void> {
   for await (const page of user.live.parcels({ owner })) {
     const [parcel]: Parcel[] = page.items;
     check(parcel?.large[1] === 2n ** 64n - 1n && parcel.size === "letter", "exact values");
+    check(parcel?.due.getTime() === 2 ** 41, "a date");
     if (page.next !== null) break;
     await user.sendParcel({});
   }
 
   const job: bigint = await client.deliver(3);
   check((await client.query.job(job))?.state === "waiting", "a job");
+
+  const ids = await Promise.all([1, 2, 3, 4, 5].map(() => client.sendParcel({})));
+  check(
+    ids.every((next, index) => next === id + 2 + index),
+    "commands in the order of their calls",
+  );
+  const visitor = new Depot(urls, { token: () => null });
+  check((await visitor.query.stock(owner)) === 0, "a visitor");
+
+  const routed = new Depot({ partitions: [urls] });
+  const print = await routed.label({ shelf: owner });
+  const stop = new AbortController();
+  const working = routed.work.prints(({ label }) => ({ pages: label }), { signal: stop.signal });
+  for await (const isPrinted of routed.partitionOf(owner).live.isPrinted(print)) if (isPrinted) break;
+  stop.abort();
+  await working;
 }
 
 main();

@@ -2,13 +2,15 @@
 //!
 //! The first line of a recording has the `module` and the number of `nodes`. With `users`, a JWK set, the
 //! nodes have identities and accept tokens. With `data`, they start on the directories in that archive.
-//! `saved` has the first values for `$NAME`. Each other line is a step:
+//! With 0 nodes, the steps configure and start their own. `saved` has the first values for `$NAME`, and
+//! `$PORT` and each name in `ports` is a free port. Each other line is a step:
 //!
 //! - `run`: arguments of the CLI. With `lines`, it is stopped after so many lines.
-//! - `start`: arguments of the CLI, which runs until the end of the recording.
+//! - `start`: arguments of the CLI, which runs until a step `stop` with the same arguments kills it.
 //! - `admin` or `http`: a request to the leader, to a `follower` or to an `address`, with a `body` or a
-//!   `file`, and `headers`. The bodies are those that the released CLI sends.
+//!   `file`, and `headers`. With an `identity`, it uses TLS. The bodies are those that the released CLI sends.
 //! - `write`: a file with a `text`.
+//! - `read`: a file, whose text becomes the value of the name in `as`.
 //! - `kill`: ids of nodes.
 //!
 //! `code` is the exit code or the status. The `answer` must keep its fields and their types, and at the
@@ -17,7 +19,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a step that fails panics, as a test does")]
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::fs::symlink;
@@ -30,7 +32,11 @@ use tempfile::TempDir;
 
 use super::comparison::{WITHOUT_SUBJECT, families, has_values_of, missing};
 use super::unpack;
-use crate::{Cluster, DEADLINE, Settings, free_ports, wait_for};
+use crate::http::AdminClient;
+use crate::{Cluster, DEADLINE, Settings, free_ports, quorate, wait_for};
+
+/// The file in the working directory that gets the messages of the steps `start`.
+const LOG: &str = "started.log";
 
 /// A dry run has these fields only until the next flush. `readers.rs` checks them.
 const DEPEND_ON_FLUSH: [&str; 2] = ["replay/cut", "replay/stopped-because"];
@@ -45,14 +51,17 @@ fn parse(text: &str) -> Value {
 /// A cluster at which the steps of a recording run.
 #[derive(Debug)]
 pub struct Replay {
-    cluster: Cluster,
+    cluster: Option<Cluster>,
+    /// The CLI, if it is not this build.
+    binary: Option<PathBuf>,
     /// The working directory of the CLI. It has the modules of the release in `released/`.
     directory: TempDir,
     /// The values for `$NAME`, newest first.
     saved: Vec<(String, String)>,
     /// Event streams, which stay open for later steps.
     streams: Vec<BufReader<TcpStream>>,
-    started: Vec<Child>,
+    /// The programs of the steps `start`, with their arguments.
+    started: Vec<(String, Child)>,
 }
 
 impl Replay {
@@ -83,38 +92,28 @@ impl Replay {
             fs::write(path(&format!("{name}.wasm")), code).unwrap();
         }
 
-        let nodes = setup["nodes"].as_u64().unwrap().try_into().unwrap();
-        let mut settings = Settings { nodes, binary, http: true, ..Settings::default() };
-        settings.module = setup["module"].as_str().unwrap().to_owned();
-        if settings.module.ends_with(".wasm") {
-            settings.module = modules.join(&settings.module).display().to_string();
+        if let Some(archive) = setup["data"].as_str() {
+            unpack(&recording.with_file_name(archive), directory.path()).unwrap();
         }
-        if let Some(keys) = setup.get("users") {
-            fs::write(path("keys.json"), keys.to_string()).unwrap();
-            settings.secure = true;
-            settings.tables = format!(
-                "[users]\nissuer = 'https://login.example'\naudience = 'orders'\n\
-                 claims = ['role']\nkeys = {:?}",
-                path("keys.json")
-            );
-        }
-        if let Some(archive) = setup.get("data") {
-            settings.data = Some(directory.path().to_owned());
-            if let Some(archive) = archive.as_str() {
-                unpack(&recording.with_file_name(archive), directory.path()).unwrap();
-            }
-        }
-        let mut cluster = Cluster::start_with(settings).await.unwrap();
 
         let given = setup["saved"].as_object().into_iter().flatten();
         let mut saved: Vec<_> =
             given.map(|(name, value)| (name.clone(), value.as_str().unwrap().to_owned())).collect();
-        saved.push(("PORT".to_owned(), free_ports().to_string()));
-        saved.push(("LEADER".to_owned(), cluster.wait_for_leader().await.unwrap().to_string()));
-        if nodes > 1 {
-            saved.push(("FOLLOWER".to_owned(), cluster.follower().await.unwrap().to_string()));
+        let names = setup["ports"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let ports = ["PORT"].into_iter().chain(names).zip(free_ports()..);
+        saved.extend(ports.map(|(name, port)| (name.to_owned(), port.to_string())));
+
+        let mut cluster = None;
+        if setup["nodes"] != 0 {
+            let settings = settings(setup, directory.path(), modules);
+            let settings = Settings { binary: binary.clone(), ..settings };
+            let cluster = cluster.insert(Cluster::start_with(settings).await.unwrap());
+            saved.push(("LEADER".to_owned(), cluster.wait_for_leader().await.unwrap().to_string()));
+            if setup["nodes"] != 1 {
+                saved.push(("FOLLOWER".to_owned(), cluster.follower().await.unwrap().to_string()));
+            }
         }
-        Self { cluster, directory, saved, streams: Vec::new(), started: Vec::new() }
+        Self { cluster, binary, directory, saved, streams: Vec::new(), started: Vec::new() }
     }
 
     #[must_use]
@@ -125,7 +124,7 @@ impl Replay {
     /// Returns the value for `$NAME`.
     #[must_use]
     pub fn saved(&self, name: &str) -> Option<&str> {
-        self.saved.iter().find(|it| it.0 == name).map(|it| it.1.as_str())
+        self.saved.iter().find(|(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 
     /// Runs a step, and returns its answer.
@@ -139,12 +138,21 @@ impl Replay {
         let step = parse(&self.saved.iter().fold(line.to_owned(), fill));
         if let Some(file) = step["write"].as_str() {
             fs::write(self.directory().join(file), step["text"].as_str().unwrap()).unwrap();
+        } else if let Some(file) = step["read"].as_str() {
+            let text = fs::read_to_string(self.directory().join(file)).unwrap();
+            self.saved.insert(0, (step["as"].as_str().unwrap().to_owned(), text.trim().to_owned()));
         } else if let Some(line) = step["start"].as_str() {
-            let mut command = self.command(line);
-            self.started.push(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+            let log = File::options().create(true).append(true).open(self.directory().join(LOG));
+            let child = self.command(line).stdout(Stdio::null()).stderr(log.unwrap()).spawn();
+            self.started.push((line.to_owned(), child.unwrap()));
+        } else if let Some(line) = step["stop"].as_str() {
+            let index = self.started.iter().position(|(started, _)| started == line).unwrap();
+            let (_, mut child) = self.started.remove(index);
+            child.kill().unwrap();
+            child.wait().unwrap();
         } else if let Some(nodes) = step["kill"].as_array() {
             for node in nodes {
-                self.cluster.kill_node(NodeId(node.as_u64().unwrap())).unwrap();
+                self.cluster().kill_node(NodeId(node.as_u64().unwrap())).unwrap();
             }
         }
         let request = ["run", "admin", "http"].iter().find_map(|name| step[name].as_str())?;
@@ -168,16 +176,25 @@ impl Replay {
 
     /// Kills the programs of the steps `start`.
     pub fn kill_started(&mut self) {
-        for mut child in self.started.drain(..) {
+        for (_, mut child) in self.started.drain(..) {
             // Fails if the process has ended already.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 
+    fn cluster(&mut self) -> &mut Cluster {
+        self.cluster.as_mut().expect("the recording has nodes")
+    }
+
     fn command(&self, line: &str) -> Command {
         let words: Vec<&str> = ["-o", "json", "--yes"].into_iter().chain(line.split(' ')).collect();
-        let mut command = self.cluster.quorate_command(&words);
+        let mut command = match &self.cluster {
+            Some(cluster) => cluster.quorate_command(&[]),
+            None => self.binary.as_ref().map_or_else(quorate, Command::new),
+        };
+        // An import keeps its journal in this directory.
+        command.args(words).env("XDG_STATE_HOME", self.directory());
         command.current_dir(self.directory()).stdin(Stdio::null());
         command
     }
@@ -193,7 +210,7 @@ impl Replay {
         let output = BufReader::new(child.stdout.take().unwrap());
         let (sender, printed) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
-            output.lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
+            output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
         let printed = (0..lines).map_while(|_| printed.recv_timeout(DEADLINE).ok());
         let printed = printed.map(|line| parse(&line)).collect();
@@ -208,6 +225,14 @@ impl Replay {
             Some(address) => address.parse().unwrap(),
             None => self.address_of_node(step).await,
         };
+        if let Some(identity) = step["identity"].as_str() {
+            let client = AdminClient::with_identity(&self.directory().join(identity)).unwrap();
+            let (method, path) = line.split_once(' ').unwrap();
+            let body = step["body"].as_str().unwrap_or_default();
+            // A node may not listen yet.
+            let (status, body) = client.send(address, method, path, body).await.unwrap_or_default();
+            return (status.into(), parse(&body));
+        }
         let body = match step["file"].as_str() {
             Some(file) => fs::read(self.directory().join(file)).unwrap(),
             None => step["body"].as_str().unwrap_or_default().into(),
@@ -241,14 +266,15 @@ impl Replay {
     }
 
     async fn address_of_node(&mut self, step: &Value) -> SocketAddr {
+        let cluster = self.cluster();
         let node = match step["follower"].as_bool() {
-            Some(true) => self.cluster.follower().await.unwrap(),
-            _ => self.cluster.wait_for_leader().await.unwrap(),
+            Some(true) => cluster.follower().await.unwrap(),
+            _ => cluster.wait_for_leader().await.unwrap(),
         };
         if step["admin"].is_null() {
-            self.cluster.http_address(node)
+            cluster.http_address(node)
         } else {
-            self.cluster.admin_address(node)
+            cluster.admin_address(node)
         }
     }
 
@@ -259,12 +285,14 @@ impl Replay {
             None => self.request(step).await,
         };
         let mut problems = missing(&step["answer"], &answer, "");
-        let may_be_absent =
-            || DEPEND_ON_FLUSH.iter().chain(&WITHOUT_SUBJECT).map(|it| format!("/{it} is gone"));
+        let may_be_absent = || {
+            DEPEND_ON_FLUSH.iter().chain(&WITHOUT_SUBJECT).map(|path| format!("/{path} is gone"))
+        };
         problems.retain(|problem| may_be_absent().all(|absent| *problem != absent));
         if let Some(pointer) = step["exact"].as_str()
-            && let Some(recorded) = step.get("answer").and_then(|it| it.pointer(pointer))
-            && !answer.pointer(pointer).is_some_and(|it| has_values_of(recorded, it))
+            && let Some(recorded) =
+                step.get("answer").and_then(|recorded| recorded.pointer(pointer))
+            && !answer.pointer(pointer).is_some_and(|found| has_values_of(recorded, found))
         {
             problems.push(format!("{answer} instead of {}", step["answer"]));
         }
@@ -278,7 +306,33 @@ impl Replay {
 impl Drop for Replay {
     fn drop(&mut self) {
         self.kill_started();
+        if std::thread::panicking()
+            && let Ok(log) = fs::read_to_string(self.directory().join(LOG))
+        {
+            eprintln!("--- messages of the started programs\n{log}");
+        }
     }
+}
+
+/// Returns the settings for the first line of a recording.
+fn settings(setup: &Value, directory: &Path, modules: &Path) -> Settings {
+    let nodes = setup["nodes"].as_u64().unwrap().try_into().unwrap();
+    let mut settings = Settings { nodes, http: true, ..Settings::default() };
+    settings.module = setup["module"].as_str().unwrap().to_owned();
+    if settings.module.ends_with(".wasm") {
+        settings.module = modules.join(&settings.module).display().to_string();
+    }
+    if let Some(keys) = setup.get("users") {
+        let file = directory.join("keys.json");
+        fs::write(&file, keys.to_string()).unwrap();
+        settings.secure = true;
+        settings.tables = format!(
+            "[users]\nissuer = 'https://login.example'\naudience = 'orders'\n\
+             claims = ['role']\nkeys = {file:?}"
+        );
+    }
+    settings.data = setup.get("data").map(|_| directory.to_owned());
+    settings
 }
 
 /// Reads the headers of a response, or an event: lines `name: value`, up to an empty line.

@@ -62,4 +62,6 @@ frozen! {
     released_modules_keep_their_results_and_fuel: "scripts.jsonl";
     released_data_snapshot_and_archive_are_whole: "data.jsonl";
     released_data_of_users_is_whole: "users.jsonl";
+    released_seats_list_of_clients_and_encrypted_archive_are_whole: "seats.jsonl";
+    released_partitions_keep_their_messages_and_jobs: "services.jsonl";
 }

@@ -7,15 +7,19 @@ import {
   command,
   defineError,
   defineModule,
+  deleteCollection,
   type Infer,
   item,
   type Json,
   jobs,
   map,
+  message,
+  outbox,
   query,
   type Range,
   Refusal,
   requests,
+  schedule,
   sequence,
   set,
   t,
@@ -66,7 +70,7 @@ const keys = map("keys", t.tuple(Signed, Unsigned, Others), t.int());
 const scratch = map("scratch", t.uint(), t.int());
 const events = set("events", t.string());
 const pickups = timers("pickups", t.uint(), (cx, id) => parcels.delete(cx, id));
-const sweep = timers("sweep", t.null(), (cx) => note(cx, "swept"));
+const sweep = timers("sweep", t.null(), (cx) => note(cx, "swept")).alias("broom");
 export const news = requests(t.string(), { variant: "news" });
 export const deliveries = jobs("deliveries", t.object({ parcel: t.uint() }), {
   capability: "drive=v1",
@@ -75,6 +79,26 @@ export const deliveries = jobs("deliveries", t.object({ parcel: t.uint() }), {
   variant: "delivery",
   onFailed: (cx, job) => note(cx, `lost ${job.id}`),
 });
+
+const Label = t.object({ text: t.string().alias("title"), colour: t.string().optional() });
+const labels = table("labels", sequence("label-ids"), Label);
+const stock = map("stock", t.string(), t.uint());
+const Move = t.object({ from: t.string(), to: t.string(), count: t.uint() });
+const moves = outbox("self/moved", Move, {
+  key: "to",
+  capacity: 100,
+  onRefused: (cx, { from, count }, refusal) => note(cx, `${count} came back to ${from} with ${refusal.code}`),
+});
+const complaints = outbox("office/complaint", t.string(), { onRefused: (cx) => note(cx, "not heard") });
+export const prints = jobs("prints", t.object({ label: t.uint() }), {
+  returns: t.object({ pages: t.uint() }),
+  worker: "printer",
+  attempts: 2,
+  leaseSeconds: 50,
+  onDone: (cx, job, { pages }) => note(cx, `printed ${pages} pages of ${job.payload.label}`),
+  onFailed: (cx, job) => note(cx, `printed nothing of ${job.payload.label}`),
+});
+schedule("inventory", "*/30 * * * *", (cx, due) => note(cx, `inventory at ${due}`));
 
 const UUID = "30313233-3435-4637-b839-616263646566";
 const DUE = 2 ** 41 + 0.25;
@@ -105,6 +129,8 @@ function parcelOf(owner: string, code: number | undefined): Infer<typeof Parcel>
 
 export default defineModule({
   stateVersion: 2,
+  dropped: ["drafts"],
+  relay: "courier",
   init(cx, argument) {
     name.set(cx, `dépôt ${byteLength(argument)}`);
     tickets.continueAfter(cx, 2n ** 60n);
@@ -160,6 +186,29 @@ export default defineModule({
         ];
       },
     }),
+    label: command({
+      args: { shelf: t.string() },
+      key: "shelf",
+      returns: t.u64(),
+      handler(cx, { shelf }) {
+        const label = labels.insert(cx, (id) => ({ text: `${shelf} ${id}`, colour: "red" }));
+        labels.patch(cx, label, { colour: null });
+        return prints.submit(cx, { label });
+      },
+    }),
+    move: command({
+      args: Move,
+      key: "from",
+      returns: t.json(),
+      handler(cx, move) {
+        moves.send(cx, move);
+        return [cx.owns(move.to), cx.place?.partition ?? null];
+      },
+    }),
+    complain: command({
+      usersOnly: true,
+      handler: (cx) => complaints.send(cx, cx.user.id),
+    }),
     leave: command({
       handler(cx) {
         if (cx.session === undefined) throw new Refusal(2, "nobody can leave");
@@ -177,6 +226,19 @@ export default defineModule({
         return parcels.byOwner.values(cx, { eq: owner }).page(after, 1);
       },
     }),
+    stock: query({
+      public: true,
+      args: t.string(),
+      key: "",
+      returns: t.uint(),
+      handler: (cx, shelf) => stock.get(cx, shelf) ?? 0,
+    }),
+    labels: query({
+      args: { after: t.string().optional(), until: t.string().optional() },
+      returns: t.page(Label),
+      handler: (cx, { after, until }) => labels.values(cx).page(after, 2, until),
+    }),
+    isPrinted: query({ args: t.u64(), returns: t.boolean(), handler: (cx, id) => prints.key(cx, id) === undefined }),
     job: query({ args: t.u64(), returns: deliveries.type.optional(), handler: (cx, id) => deliveries.get(cx, id) }),
     summary: query({
       returns: t.json(),
@@ -193,6 +255,22 @@ export default defineModule({
       },
     }),
   },
+  messages: {
+    moved: message({
+      from: ["self"],
+      args: Move,
+      key: "to",
+      handler(cx, { to, count }) {
+        if (to === "nobody") throw new NoParcel({ owner: to });
+        stock.set(cx, to, (stock.get(cx, to) ?? 0) + count);
+      },
+    }),
+    complaint: message({
+      from: ["depot"],
+      args: t.string(),
+      handler: (cx, user, sender) => note(cx, `${user} complains in ${sender.service} ${sender.partition}`),
+    }),
+  },
   sessionCreated: (cx, _session, capabilities) => note(cx, `came ${capabilities.drive}`),
   sessionExpired: (cx, _session, reason) => note(cx, `left ${reason}`),
   requestAcknowledged: (cx, _session, upTo) => note(cx, `acknowledged ${upTo}`),
@@ -200,6 +278,8 @@ export default defineModule({
     1(cx, { from, to, argument, cursor }) {
       name.migrate(cx, t.int(), String);
       scratch.renameFrom(cx, "old-scratch");
+      ids.renameFrom(cx, "old-ids");
+      deleteCollection(cx, "drafts");
       scratch.migrate(cx, t.string(), (text, key) => text.length + key);
       parcels.migrateEach(cx, (parcel, id) => note(cx, `${id} ${parcel.owner} ${from} ${to} ${argument}`));
       return cursor === undefined ? { cursor: "once more" } : undefined;

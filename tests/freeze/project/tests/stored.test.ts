@@ -4,13 +4,54 @@ import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { Refusal } from "quorate";
-import { type ModuleOptions, SimulationError, simulate, Trap } from "quorate/test";
-import depot, { deliveries, NoParcel, news } from "../src/module.ts";
+import {
+  type ModuleOptions,
+  partitionOf,
+  Services,
+  type Simulation,
+  SimulationError,
+  simulate,
+  Trap,
+} from "quorate/test";
+import depot, { deliveries, NoParcel, news, prints } from "../src/module.ts";
 
 const TIME = 1_735_689_600_000;
 
-/** Returns the result of each step, and the keys and timers that it has changed. */
+/** The result of each step, and the keys and timers that it has changed. */
+class Transcript {
+  readonly lines: string[] = [];
+  private before: string[] = [];
+
+  record(step: string, after: string[]): void {
+    this.lines.push(step);
+    this.lines.push(...this.before.filter((line) => !after.includes(line)).map((line) => `  - ${line}`));
+    this.lines.push(...after.filter((line) => !this.before.includes(line)).map((line) => `  + ${line}`));
+    this.before = after;
+  }
+}
+
+function shown(bytes: string): string {
+  return bytes.replace(/[^ -~]/g, (char) => `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`);
+}
+
+/** Hides the digits of marks, of the keys of jobs, and of times in microseconds. They depend on log indexes. */
+function masked(line: string): string {
+  return line.replace(/\b([0-9a-f]{16}){1,2}\b/g, (digits) => `<${digits.length} digits>`);
+}
+
+/** Returns a line for each key and each timer. */
+async function stored(sim: Pick<Simulation<never, never>, "data" | "timers">): Promise<string[]> {
+  const data = (await sim.data()).map(([key, value]) => `${key} = ${value}`);
+  const timers = (await sim.timers()).map(({ key, due }) => `${key} at ${Math.floor(due / 1000)} s`);
+  return [...data, ...timers].map(shown);
+}
+
+/** Begins with the module `first`, and deploys `second` in the middle. */
 async function transcript(first: ModuleOptions, second?: ModuleOptions): Promise<string[]> {
+  return [...(await oneCluster(first, second)), ...(await partitions(first, second))];
+}
+
+async function oneCluster(first: ModuleOptions, second?: ModuleOptions): Promise<string[]> {
   const sim = await simulate(depot, { ...first, seed: 1, time: TIME, argument: "ü" });
   // Each log entry takes a microsecond, and a larger module needs more entries. Refused commands make up for that.
   const catchUp = async (micros: number) => {
@@ -18,19 +59,8 @@ async function transcript(first: ModuleOptions, second?: ModuleOptions): Promise
   };
   await catchUp(60);
   const worker = await sim.session({ drive: "v1", "work-slots": "2" });
-  const shown = (bytes: string) =>
-    bytes.replace(/[^ -~]/g, (char) => `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`);
-  const lines: string[] = [];
-  let before: string[] = [];
-  const record = async (step: string) => {
-    const data = (await sim.data()).map(([key, value]) => shown(`${key} = ${value}`));
-    const timers = await sim.timers();
-    const after = [...data, ...timers.map(({ key, due }) => shown(`${key} at ${Math.floor(due / 1000)} s`))];
-    lines.push(shown(step));
-    lines.push(...before.filter((line) => !after.includes(line)).map((line) => `  - ${line}`));
-    lines.push(...after.filter((line) => !before.includes(line)).map((line) => `  + ${line}`));
-    before = after;
-  };
+  const written = new Transcript();
+  const record = async (step: string) => written.record(shown(step), await stored(sim));
   const send = async (step: "call" | "query", ...payloads: string[]) => {
     for (const payload of payloads) await record(`${payload} -> ${await worker.send(step, payload)}`);
   };
@@ -62,7 +92,70 @@ async function transcript(first: ModuleOptions, second?: ModuleOptions): Promise
   await (await sim.session()).call.leave();
   await record("sessions end");
   assert.ok(sim.time > TIME && sim.fuel >= 0 && sim.logs.length === 0);
-  return lines;
+  return written.lines;
+}
+
+/** The shelf bob belongs to partition 1. The shelves ann and nobody belong to partition 2. */
+async function partitions(first: ModuleOptions, second?: ModuleOptions): Promise<string[]> {
+  const services = new Services(1);
+  const depots = await services.add("depot", depot, { ...first, time: TIME, partitions: 2 });
+  const office = await services.add("office", depot, { ...first, time: TIME });
+  const all = [...depots.partitions, ...office.partitions];
+  const sim = depots.partition(partitionOf("bob", 2));
+  const written = new Transcript();
+  const record = async (step: string) => {
+    const lines = [];
+    for (const [index, cluster] of all.entries()) {
+      lines.push(...(await stored(cluster)).map((line) => `${index + 1}: ${masked(line)}`));
+    }
+    written.record(masked(shown(step)), lines);
+  };
+  const send = async (step: "call" | "query", ...payloads: string[]) => {
+    for (const payload of payloads) await record(`${payload} -> ${await sim.send(step, payload)}`);
+  };
+  const sendMessages = async () => {
+    await send("call", ...["ann", "nobody"].map((to) => `{"move":{"from":"bob","to":"${to}","count":2}}`));
+    await depots.call.move({ from: "ann", to: "bob", count: 4 });
+    await sim.asUser("bob").call.complain();
+    await send("query", '{"quorate.outbox":null}', '{"quorate.inbox":null}');
+  };
+  await record("the services start");
+
+  // The first messages wait for the count of the receiver. The later ones go straight to their pair.
+  await sendMessages();
+  await services.deliver();
+  await record("the relay delivers");
+  await sendMessages();
+  await send("query", '{"quorate.batch":{"service":"self","partition":2,"limit":10}}', '{"quorate.place":null}');
+  await send("call", ...Array(4).fill('{"label":{"shelf":"bob"}}'));
+  if (second) {
+    for (const cluster of all) await cluster.upgrade(depot, second);
+    for (let step = 0; step < 5; step++) await services.advance(0);
+  }
+  await services.deliver();
+  await record("the relay delivers");
+  await assert.rejects(sim.query.stock("ann"), { code: 0xffff000e });
+  assert.equal(await depots.partition(2).asVisitor().query.stock("ann"), 4);
+
+  const worker = await sim.session({ "work-on": "prints", "work-slots": "4", "quorate.client": "printer" });
+  await record("a worker comes");
+  for (const report of [
+    '{"job":1,"outcome":"done","result":{"pages":3}}',
+    '{"job":2,"outcome":"done","result":{"pages":4},"later":true,"error":"not now"}',
+    '{"job":3,"outcome":"given-up","error":"no printer"}',
+    '{"job":4,"outcome":"running"}',
+    '{"job":4,"outcome":"failed","error":"no paper"}',
+  ]) {
+    await record(`${report} -> ${await worker.send("call", `{"quorate.jobs.prints":${report}}`)}`);
+  }
+  await worker.close();
+  await services.advance(1_810_000);
+  await record("half an hour passes");
+  await record(`a worker does ${JSON.stringify(await sim.work(prints, () => ({ pages: 5 })))}`);
+
+  const { next } = await sim.query.labels({});
+  const page = JSON.stringify({ labels: { until: next } });
+  return [...written.lines, `${page} -> ${await sim.send("query", page)}`];
 }
 
 const released = () => readFileSync("stored.txt", "utf8").split("\n");

@@ -11,14 +11,30 @@ use crate::{Release, copy_directory, input, output};
 /// Runs `stored.rs` with the crates of the release.
 pub(crate) fn freeze_rust(release: &Release) -> Result<()> {
     let source = fs::read_to_string(input("stored.rs"))?;
-    let examples = release.sources.join("guest-sdk/examples");
-    fs::create_dir_all(&examples)?;
+    let example = release.sources.join("guest-sdk/examples/stored");
+    fs::create_dir_all(&example)?;
+    fs::copy(input("bank.rs"), example.join("bank.rs"))?;
     let main = "fn main() { print!(\"{}\", transcript()); }\n";
-    fs::write(examples.join("stored.rs"), format!("{source}{main}"))?;
+    fs::write(example.join("main.rs"), format!("{source}{main}"))?;
     let transcript =
         output(release.cargo("run").args(["--package=quorate-guest", "--example=stored"]))?;
     release.write("stored.rs", source)?;
     release.write("stored.txt", transcript)
+}
+
+/// Builds `bank.rs` with the CLI and the library of the release, for the recordings.
+pub(crate) fn freeze_bank(release: &Release) -> Result<()> {
+    // The project stays, so that another attempt does not compile its dependencies again.
+    let project = release.sources.with_extension("bank");
+    if !project.exists() {
+        output(release.quorate(&["new", "--name", "bank"]).arg(&project))?;
+    }
+    let source = fs::read(input("bank.rs"))?;
+    fs::write(project.join("src/lib.rs"), &source)?;
+    let mut build = release.quorate(&["module", "build"]);
+    output(build.env_remove("CARGO_TARGET_DIR").current_dir(&project))?;
+    release.write("bank.rs", source)?;
+    release.write("modules/bank.wasm", fs::read(project.join("target/bank.wasm"))?)
 }
 
 /// Creates a project with the CLI of the release, runs its test, and generates its clients.
@@ -54,7 +70,7 @@ pub(crate) fn freeze_typescript(release: &Release) -> Result<()> {
 
     copy_directory(&input("clients"), &clients)?;
     for language in ["ts", "py"] {
-        let module = "--exact --module ../depot/released.wasm";
+        let module = "--dates --module ../depot/released.wasm";
         quorate(&clients, &format!("generate {language} {module} --out depot.{language}"))?;
     }
     release.pack("clients.tar.xz", &clients, &["."])

@@ -79,6 +79,7 @@ async fn main() -> Result<()> {
     release.write("metrics.txt", metrics(&release)?)?;
     command_line::freeze(&release)?;
     modules(&release)?;
+    libraries::freeze_bank(&release)?;
     recordings::freeze(&release).await?;
     release.write("api.rs", api::program(&release, version)?)?;
     libraries::freeze_rust(&release)?;
@@ -117,9 +118,7 @@ fn copy_directory(from: &Path, to: &Path) -> Result<()> {
 /// so they come from the manual, which a test holds against the code.
 fn metrics(release: &Release) -> Result<String> {
     let mut lines = String::new();
-    let read = |page| fs::read_to_string(release.sources.join(page));
-    // The second path is that of 0.1.2.
-    for row in read("docs/reference/metrics.md").or_else(|_| read("docs/metrics.md"))?.lines() {
+    for row in fs::read_to_string(release.sources.join("docs/reference/metrics.md"))?.lines() {
         let cells: Vec<_> = row.split('|').map(str::trim).collect();
         let ["", names, kind @ ("counter" | "gauge" | "histogram" | "info"), labels, ..] =
             cells[..]

@@ -5,7 +5,8 @@
 //! fields that differ between runs.
 //!
 //! A line `{"freeze":[FILES]}` kills the nodes, and packs their data directories with these files. The
-//! recording then has only the later steps, which start from that archive.
+//! recording then has only the later steps, which start from that archive. It repeats the steps `write`,
+//! because their texts can have ports.
 
 use std::fs;
 use std::path::Path;
@@ -57,7 +58,8 @@ async fn record(release: &Release, name: &str) -> Result<String> {
     let text = fs::read_to_string(&source)?;
     let (setup, lines) = text.split_once('\n').context("no steps")?;
     let mut setup: Value = setup.parse()?;
-    let (mut replay, mut steps) = (start(release, name, &setup).await, Vec::<Value>::new());
+    let mut replay = start(release, name, &setup).await;
+    let mut steps = Vec::<Value>::new();
     for line in lines.lines() {
         let mut step: Value = line.parse()?;
         if let Some(files) = step["freeze"].as_array() {
@@ -70,12 +72,16 @@ async fn record(release: &Release, name: &str) -> Result<String> {
             let archive = name.replace(".jsonl", ".tar.xz");
             release.pack(&archive, replay.directory(), &files)?;
             setup["data"] = archive.into();
-            for step in steps.drain(..) {
+            for step in &steps {
                 for name in step["save"].as_object().into_iter().flat_map(|names| names.keys()) {
                     setup["saved"][name] = json!(replay.saved(name));
                 }
             }
             replay = start(release, name, &setup).await;
+            steps.retain(|step| step["write"].is_string());
+            for step in &steps {
+                replay.check(&step.to_string(), &source).await;
+            }
             continue;
         }
         if let Some(mut answer) = replay.check(line, &source).await {
@@ -96,7 +102,7 @@ fn shorten(value: &mut Value, depth: u64, without: &Value) {
         Value::Object(fields) => {
             let are_headers = fields.contains_key("date");
             let is_unwanted = |name: &str| {
-                let without = without.as_array().is_some_and(|it| it.contains(&json!(name)));
+                let without = without.as_array().is_some_and(|names| names.contains(&json!(name)));
                 without || (are_headers && HEADERS.contains(&name))
             };
             fields.retain(|name, _| depth > 0 && !is_unwanted(name));
@@ -108,7 +114,7 @@ fn shorten(value: &mut Value, depth: u64, without: &Value) {
             }
         }
         Value::Array(items) if depth == 0 => items.clear(),
-        Value::Array(items) => items.iter_mut().for_each(|it| shorten(it, depth - 1, without)),
+        Value::Array(items) => items.iter_mut().for_each(|item| shorten(item, depth - 1, without)),
         Value::String(text) => {
             let is_message = text.starts_with("error: ");
             let has_path = text.contains("/clusters/") || text.contains("/.tmp");

@@ -1,0 +1,136 @@
+//! Nodes of the last release and of this build hand leadership to each other, and replace a killed leader.
+//!
+//! A voter ignores candidates during the lease of its leader, unless the request for its vote names a transfer. If
+//! the two releases disagree about that, the cluster still gets a leader, but only after an election timeout. So this
+//! cluster has a timeout that is longer than the time that the test allows for a change.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use quorate_client::protocol::NodeId;
+use quorate_tests::{Cluster, Profile, Settings, quorate_binary, release, succeed};
+
+/// The lease of a leader is half of the longest timeout.
+const ELECTION_TIMEOUT: [Duration; 2] = [Duration::from_secs(55), Duration::from_secs(60)];
+const CHANGE_TIME_MAX: Duration = Duration::from_secs(20);
+const FIRST: NodeId = NodeId(1);
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn leader_changes_at_the_first_attempt_while_the_last_release_is_upgraded() {
+    let old = release::last_binary();
+    let new = quorate_binary(Profile::current()).unwrap();
+    let module = concat!(env!("CARGO_MANIFEST_DIR"), "/../modules/prebuilt/counter-c.wasm");
+    let settings = Settings {
+        module: module.to_owned(),
+        binary: Some(old.clone()),
+        election_timeout: ELECTION_TIMEOUT,
+        ..Settings::default()
+    };
+    let mut mixed = Mixed { cluster: Cluster::start_with(settings).await.unwrap(), count: 0 };
+
+    // These steps reach all six mixtures. So each release is the old leader, its successor and the third voter, beside
+    // each other choice for these roles. One node always has the old release, which keeps the feature levels.
+    for (node, binary) in [(1, &new), (2, &new), (1, &old), (3, &new), (2, &old), (1, &new)] {
+        eprintln!("node {node} gets {}", binary.display());
+        mixed.replace(NodeId(node), binary).await;
+        mixed.change_leader_in_each_way().await;
+    }
+}
+
+struct Mixed {
+    cluster: Cluster,
+    /// The value of the counter. A command after each change of the leader adds 1.
+    count: u64,
+}
+
+/// The state before a change of the leader.
+struct Before {
+    leader: NodeId,
+    term: u64,
+    time: Instant,
+}
+
+impl Mixed {
+    async fn change_leader_in_each_way(&mut self) {
+        self.hand_over(FIRST).await;
+        self.hand_over(NodeId(2)).await;
+        self.hand_over(FIRST).await;
+
+        self.stop(FIRST).await;
+        self.restart(FIRST).await;
+        self.hand_over(FIRST).await;
+
+        // The successor needs the vote of the third voter.
+        let before = self.before().await;
+        self.cluster.kill_node(FIRST).unwrap();
+        let successor = self.assert_changed_at_once(&before, "a kill").await;
+
+        // Without a third voter, the successor needs the vote of the old leader.
+        let other = if successor == NodeId(2) { NodeId(3) } else { NodeId(2) };
+        self.hand_over(other).await;
+        self.hand_over(successor).await;
+        self.restart(FIRST).await;
+    }
+
+    async fn replace(&mut self, node: NodeId, binary: &Path) {
+        self.stop(node).await;
+        self.cluster.set_binary(node, binary);
+        self.restart(node).await;
+    }
+
+    /// Runs `quorate cluster lead`, unless the node leads already.
+    async fn hand_over(&mut self, successor: NodeId) {
+        let before = self.before().await;
+        if before.leader != successor {
+            let mut lead = self.cluster.quorate_command(&["cluster", "lead"]);
+            succeed(lead.arg(successor.to_string()));
+            assert_eq!(self.assert_changed_at_once(&before, "a handover").await, successor);
+        }
+    }
+
+    async fn stop(&mut self, node: NodeId) {
+        let before = self.before().await;
+        assert!(self.cluster.stop_node(node).await.unwrap().success());
+        if before.leader == node {
+            self.assert_changed_at_once(&before, "a stop").await;
+        }
+    }
+
+    async fn restart(&mut self, node: NodeId) {
+        self.cluster.restart_node(node).unwrap();
+        self.cluster.wait_until_ready(node).await.unwrap();
+        self.cluster.equal_hash().await.unwrap();
+    }
+
+    /// Waits until the running nodes have equal logs. Otherwise a voter may rightly refuse the successor, and the
+    /// choice of the successor would differ between the mixtures.
+    async fn before(&mut self) -> Before {
+        let leader = self.cluster.wait_for_leader().await.unwrap();
+        let status = self.cluster.status(leader).await.unwrap();
+        for node in self.cluster.ids() {
+            if self.cluster.is_running(node) {
+                let path = format!("/v1/hash?index={}&wait-ms=10000", status.applied_index);
+                let (code, body) = self.cluster.get(node, &path).await.unwrap();
+                assert_eq!(code, 200, "node {node} has not applied the log: {body}");
+            }
+        }
+        Before { leader, term: status.term, time: Instant::now() }
+    }
+
+    /// Returns the new leader, after it has applied a command.
+    async fn assert_changed_at_once(&mut self, before: &Before, cause: &str) -> NodeId {
+        let leader = self.cluster.wait_for_new_leader(before.leader).await.unwrap();
+        let change = format!("after {cause}, node {leader} follows node {}", before.leader);
+        let elapsed = before.time.elapsed();
+        eprintln!("{change} in {elapsed:?}");
+        assert!(elapsed < CHANGE_TIME_MAX, "{change} only by a timeout, in {elapsed:?}");
+        let term = self.cluster.status(leader).await.unwrap().term;
+        assert_eq!(term, before.term + 1, "{change} only at a later attempt");
+
+        self.count += 1;
+        let response = succeed(&mut self.cluster.quorate_command(&["call", r#"{"add":1}"#]));
+        assert_eq!(response.trim(), self.count.to_string(), "{change}");
+        leader
+    }
+}
