@@ -1,10 +1,11 @@
-//! Modules in TypeScript. A debug build compiles QuickJS for half a minute. So the ordinary tests run only one
-//! module, the probe, and share its compiled code.
+//! Modules in TypeScript. A debug build compiles QuickJS for half a minute. So the ordinary tests run modules only in
+//! the simulator and in `quorate dev`, which share the compiled code.
 
 mod changes;
 mod clusters;
 mod packages;
 pub(crate) mod project;
+mod relay;
 mod tools;
 mod values;
 mod workers;

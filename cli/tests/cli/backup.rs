@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use age::secrecy::ExposeSecret as _;
 use quorate_tests::tally::Tally;
-use quorate_tests::{DEADLINE, Process, free_ports};
+use quorate_tests::{Cluster, DEADLINE, Process, Settings, free_ports, succeed};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -175,6 +175,34 @@ fn encrypted_archive_in_the_home_directory_is_restored_with_its_key() {
     let restored = output(&["restore", "--key", "key", "--at", time.as_str().unwrap()]);
     assert_eq!(lines(&restored)[0]["index"], index, "{restored:?}");
     assert_fails(&output(&["restore", "--key", "key"]), 1, "not empty");
+}
+
+#[tokio::test]
+async fn restored_node_serves_the_data_of_a_destroyed_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = folder.path().join("archive");
+    let archive = archive.to_str().unwrap();
+    let settings = Settings { nodes: 1, module: "counter".to_owned(), ..Settings::default() };
+    let add = |cluster: &Cluster, amount: &str| {
+        let added = cluster.quorate(&["call", "add", amount, "--timeout", "90s", "-o", "json"]);
+        lines(&added.unwrap()).remove(0)
+    };
+    let cluster = Cluster::start_with(settings.clone()).await.unwrap();
+    // The first command is in the snapshot of the archive, and the second one in its log.
+    add(&cluster, "5");
+    let run = Run::start(&cluster.endpoints()[0], archive);
+    run.wait_until_at_least("last_index", 1.0);
+    let index = add(&cluster, "20")["commit-index"].as_str().unwrap().parse().unwrap();
+    run.wait_until_at_least("last_index", index);
+    drop(run);
+    drop(cluster);
+
+    let mut restore = Command::new(QUORATE);
+    restore.args(["backup", "restore", "--from", archive]);
+    succeed(restore.env("QUORATE_NODE__DATA_DIR", folder.path().join("node-1")));
+    let settings = Settings { data: Some(folder.path().to_owned()), ..settings };
+    let restored = Cluster::start_with(settings).await.unwrap();
+    assert_eq!(add(&restored, "100")["response"], 125);
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Creates a crate from each template, outside of this repository. Then tests, builds and checks
 //! it.
 //!
-//! All crates share one target directory, which stays, so dependencies are compiled only once.
+//! All crates share one target directory, which stays, so dependencies are compiled only once. They also have the same
+//! path and name, because both are in the flags of the compiler for modules.
 //! Cargo runs offline with the versions of this workspace, which are fetched first. The tests need a
 //! compiler for modules, which `cargo xtask soak` or `quorate module build` installs.
 
@@ -21,44 +22,57 @@ use std::sync::Once;
 
 use quorate_tests::succeed;
 
-/// A directory outside of this repository. Its path is the same in every run, so that cargo can use
+/// Name of the crates, as in the tutorial.
+const CRATE: &str = "counter";
+/// Gives the SDK of a new crate the age of the CLI that has written it. Otherwise cargo compiles it for each crate.
+const KEEP_SDK: &str = r#"find "$1/sdk" -exec touch -r "$QUORATE" {} +"#;
+
+/// The directory of a crate, outside of this repository. Its path is the same in every run, so that cargo can use
 /// the files that it has built.
 struct CrateDir {
+    /// An otherwise empty directory that contains `folder`.
+    parent: PathBuf,
     folder: PathBuf,
     _lock: File,
 }
 
 impl CrateDir {
-    fn lock(template: &str) -> Self {
+    /// Waits until no other test uses the directory. Creates only its parent.
+    fn lock() -> Self {
         static FETCHED: Once = Once::new();
         FETCHED.call_once(fetch);
         let mut hasher = DefaultHasher::new();
         env!("CARGO_TARGET_TMPDIR").hash(&mut hasher);
-        let checkout = format!("quorate-templates-{:016x}", hasher.finish());
-        let folder = env::temp_dir().join(checkout).join(template);
-        fs::create_dir_all(folder.parent().unwrap()).unwrap();
-        // One lock for all templates. They share the target directory, and would replace each
-        // other's SDK while documentation tests link it.
-        let locked = File::create(folder.with_file_name("lock")).unwrap();
+        let parent = env::temp_dir().join(format!("quorate-crate-{:016x}", hasher.finish()));
+        let locked = File::create(parent.with_extension("lock")).unwrap();
         locked.lock().unwrap();
-        if folder.exists() {
-            fs::remove_dir_all(&folder).unwrap();
+        if parent.exists() {
+            fs::remove_dir_all(&parent).unwrap();
         }
-        Self { folder, _lock: locked }
+        fs::create_dir(&parent).unwrap();
+        Self { folder: parent.join(CRATE), parent, _lock: locked }
     }
 
     /// Creates a crate with `quorate new`.
-    fn create(name: &str, template: &str) -> Self {
-        let dir = Self::lock(name);
-        let made = quorate(dir.folder.parent().unwrap(), &["new", name, "--template", template]);
+    fn create(template: &str) -> Self {
+        Self::create_named(template, CRATE)
+    }
+
+    /// With another name than [`CRATE`], all dependencies of the module are compiled again.
+    fn create_named(template: &str, name: &str) -> Self {
+        let dir = Self::lock();
+        let made = quorate(&dir.parent, &["new", CRATE, "--template", template, "--name", name]);
         succeeded("quorate new", &made);
+        let mut keep_sdk = Command::new("sh");
+        keep_sdk.args(["-c", KEEP_SDK, "sh"]).arg(&dir.folder);
+        succeed(keep_sdk.env("QUORATE", env!("CARGO_BIN_EXE_quorate")));
         dir
     }
 }
 
 impl Drop for CrateDir {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.folder);
+        let _ = fs::remove_dir_all(&self.parent);
     }
 }
 
@@ -102,13 +116,9 @@ fn succeeded(what: &str, output: &Output) -> String {
 }
 
 /// Creates, tests, lints and builds a crate.
-fn check_template(template: &str) {
-    let dir = CrateDir::lock(template);
+fn check_template(template: &str, name: &str) {
+    let dir = CrateDir::create_named(template, name);
     let folder = &dir.folder;
-    let parent = folder.parent().unwrap();
-    let name = format!("my-{template}");
-    let made = quorate(parent, &["new", template, "--template", template, "--name", &name]);
-    succeeded("quorate new", &made);
 
     let tested = succeeded("cargo test", &cargo(folder, &["test", "--quiet"]));
     assert!(tested.contains("test result: ok."), "{tested}");
@@ -154,49 +164,49 @@ fn check_template(template: &str) {
 #[test]
 #[ignore = "soak"]
 fn counter_template_works() {
-    check_template("counter");
+    check_template("counter", CRATE);
 }
 
 #[test]
 #[ignore = "soak"]
 fn kv_template_works() {
-    check_template("kv");
+    check_template("kv", CRATE);
 }
 
 #[test]
 #[ignore = "soak"]
 fn seats_template_works() {
-    check_template("seats");
+    check_template("seats", CRATE);
 }
 
 #[test]
 #[ignore = "soak"]
 fn work_queue_template_works() {
-    check_template("work-queue");
+    check_template("work-queue", "my-work-queue");
 }
 
 #[test]
 #[ignore = "soak"]
 fn ledger_template_works() {
-    check_template("ledger");
+    check_template("ledger", CRATE);
 }
 
 #[test]
 #[ignore = "soak"]
 fn partitioned_template_works() {
-    check_template("partitioned");
+    check_template("partitioned", CRATE);
 }
 
 #[test]
 #[ignore = "soak"]
 fn empty_template_works() {
-    check_template("empty");
+    check_template("empty", CRATE);
 }
 
 #[test]
 #[ignore = "soak"]
 fn line_of_the_manual_adds_dates_decimals_and_bytes() {
-    let dir = CrateDir::create("types", "empty");
+    let dir = CrateDir::create("empty");
     let folder = &dir.folder;
     let is_dependency = |line: &&str| line.starts_with("quorate-guest = ");
     let line = include_str!("../../../docs/reference/rust.md").lines().find(is_dependency).unwrap();
@@ -221,7 +231,7 @@ fn line_of_the_manual_adds_dates_decimals_and_bytes() {
 #[test]
 #[ignore = "soak"]
 fn clippy_refuses_a_hash_map_in_a_module() {
-    let dir = CrateDir::create("hash-map", "empty");
+    let dir = CrateDir::create("empty");
     let code = dir.folder.join("src/lib.rs");
     let mut text = fs::read_to_string(&code).unwrap();
     text += "\n/// A map.\npub type Memory = std::collections::HashMap<u64, u64>;\n";

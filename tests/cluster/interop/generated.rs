@@ -7,6 +7,7 @@ mod partitions;
 mod project;
 mod random;
 mod released;
+mod repeats;
 mod values;
 mod web;
 
@@ -121,43 +122,6 @@ async fn generated_clients_count_to_1000_through_nginx_while_nodes_restart_and_l
     totals.sort_unstable();
     assert!(totals.iter().copied().eq(1..=1000), "{totals:?}");
     assert_eq!(call(&cluster, 0, "/v1/query", "unused", "").await, "1000");
-}
-
-#[tokio::test]
-#[ignore = "soak"]
-async fn generated_clients_count_to_500_while_leaders_are_killed() {
-    const TYPESCRIPT: &str = r#"
-import { Counter } from "./client";
-
-async function main(): Promise<void> {
-  const counter = new Counter(process.argv.slice(2));
-  for (let n = 0; n < 250; n++) console.log(await counter.add(1));
-}
-main();
-"#;
-    const PYTHON: &str = r#"
-import sys
-from client import Counter
-
-counter = Counter(*sys.argv[1:])
-for _ in range(250):
-    print(counter.add(1), flush=True)
-"#;
-    let mut cluster = start("counter").await;
-    let programs = Programs::start(&cluster, &urls(&cluster), TYPESCRIPT, PYTHON);
-    let mut totals: Vec<usize> = Vec::new();
-    while totals.len() < 500 {
-        totals.push(programs.line().1.parse().unwrap());
-        if [150, 300].contains(&totals.len()) {
-            // Meanwhile, the programs go on.
-            let leader = cluster.wait_for_leader().await.unwrap();
-            cluster.kill_node(leader).unwrap();
-        }
-    }
-    // Each command took effect once, and its caller got the response.
-    totals.sort_unstable();
-    assert!(totals.iter().copied().eq(1..=500), "{totals:?}");
-    assert_eq!(call(&cluster, 0, "/v1/query", "unused", "").await, "500");
 }
 
 #[tokio::test]

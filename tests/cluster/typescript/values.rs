@@ -24,7 +24,6 @@ fn stored(probe: &mut Probe) -> BTreeMap<Vec<u8>, String> {
 }
 
 #[test]
-#[ignore = "soak"]
 fn random_tables_equal_their_model() {
     let mut probe = probe();
     let first = number("QUORATE_SEED", 0);
@@ -39,7 +38,6 @@ fn random_tables_equal_their_model() {
 }
 
 #[test]
-#[ignore = "soak"]
 fn examples_of_types_and_collections_hold() {
     let mut probe = probe();
     let names = probe.run("return Object.keys(examples)").unwrap();

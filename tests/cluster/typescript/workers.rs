@@ -11,13 +11,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::{Client, Worker};
 use quorate_guest::TypedJobs;
-use quorate_tests::{Process, free_ports, wait_for};
+use quorate_tests::{DEADLINE, Process, free_ports, wait_for};
 use ring::hmac;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 use super::project::Project;
 use crate::interop::environment::Environment;
@@ -25,6 +26,9 @@ use crate::interop::environment::Environment;
 const CHARGES: TypedJobs<Value, Value> = TypedJobs::new("charges");
 const PACKAGE: &str = r#"{"name":"payments","version":"0.1.0","type":"module",
   "quorate":{"clients":["worker/client.ts","client.py"],"worker":"worker/main.ts"}}"#;
+const MODULE: &str = include_str!("../../../guest-js/tests/modules/payments.ts");
+const SCRIPT: &str = r#"case "$(tr -dc 0-9).$QUORATE_ATTEMPT" in 2.1) exit 2;; 3.*) exit 3;; esac
+echo "{\"receipt\":\"attempt $QUORATE_ATTEMPT\"}""#;
 const WORKER: &str = include_str!("workers/main.ts");
 const SECRET: [u8; 32] = [7; 32];
 const SLOW: Duration = Duration::from_secs(4);
@@ -53,14 +57,16 @@ async fn outcomes(client: &Client, last: usize) -> Vec<String> {
     wait_for("all jobs have ended", all).await.unwrap()
 }
 
-/// Submits a job of each kind, and one whose result the module cannot take at first.
-async fn check_worker(client: &Client, declined: &str) {
+/// Submits jobs that end at once in each way, and one whose result the module cannot take at first.
+async fn check_results(client: &Client, declined: &str) {
+    let amounts = [[1, 2, 3].as_slice(), &[1; 12]].concat();
     let mut last = 0;
-    for amount in 1..=4 {
-        last = charge(client, amount).await;
+    for amount in &amounts {
+        last = charge(client, *amount).await;
     }
-    let expected = ["paid 1: attempt 1", "paid 2: attempt 2", declined, "paid 4: attempt 1"];
-    assert_eq!(outcomes(client, last).await[last - 4..], expected);
+    let paid = "paid 1: attempt 1";
+    let expected = [[paid, "paid 2: attempt 2", declined].as_slice(), &[paid; 12]].concat();
+    assert_eq!(outcomes(client, last).await[last - amounts.len()..], expected);
 
     call(client, json!({ "set-fault": { "kind": "trap" } })).await;
     let last = charge(client, 1).await;
@@ -70,7 +76,13 @@ async fn check_worker(client: &Client, declined: &str) {
     };
     wait_for("the result is kept", is_kept).await.unwrap();
     call(client, json!({ "set-fault": { "kind": "none" } })).await;
-    assert_eq!(outcomes(client, last).await[last - 1], expected[0]);
+    assert_eq!(outcomes(client, last).await[last - 1], paid);
+}
+
+/// Submits a job that takes longer than its lease.
+async fn check_renewal(client: &Client) {
+    let last = charge(client, 4).await;
+    assert_eq!(outcomes(client, last).await[last - 1], "paid 4: attempt 1");
 }
 
 /// Submits a job that blocks the worker, and one that fails in an unusual way at each attempt.
@@ -134,64 +146,135 @@ async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
     stream.write_all(response.as_bytes()).await.unwrap();
 }
 
+/// The module in `quorate dev --watch`, which also runs the worker in TypeScript.
+struct Payments {
+    _dev: Process,
+    /// The output of `quorate dev`.
+    lines: Receiver<String>,
+    project: Project,
+    endpoints: [String; 3],
+    url: String,
+    client: Client,
+}
+
+impl Payments {
+    async fn start(module: &str) -> Self {
+        let project = Project::counter();
+        project.set_module(module);
+        project.write("package.json", PACKAGE);
+        project.write("worker/main.ts", WORKER);
+        project.write("main.py", include_str!("workers/main.py"));
+        let port = free_ports();
+        let mut dev = project.quorate(&["dev", "--watch", "--client-port", &port.to_string()]);
+        dev.env("TMPDIR", project.path(""));
+        let (dev, lines) = Process::with_log(dev);
+        wait_for_line(&lines, "worker version 1");
+        let endpoints = [0, 1, 2].map(|node| format!("tcp://127.0.0.1:{}", port + node));
+        let builder = Client::builder(endpoints.clone()).call_timeout(DEADLINE);
+        let client = builder.connect().await.unwrap();
+        let url = format!("http://127.0.0.1:{}", port + 50);
+        Self { _dev: dev, lines, project, endpoints, url, client }
+    }
+
+    /// Replaces the worker in TypeScript with a program that takes no jobs.
+    fn replace_worker(&self) {
+        self.project.write("worker/main.ts", "console.log('version 2');");
+    }
+
+    fn python_worker(&self, arguments: &[&str]) -> (Process, Receiver<String>) {
+        let mut python = self.project.command("python3");
+        python.args(["main.py", &self.url]).args(arguments);
+        Process::with_log(python)
+    }
+
+    fn rust_worker(&self) -> RustWorker {
+        let (stop, stopped) = oneshot::channel::<()>();
+        let (began, lines) = std::sync::mpsc::channel();
+        let endpoints = self.endpoints.clone();
+        let worker = Worker::new(move || Client::builder(endpoints.clone())).concurrency(4);
+        let worker =
+            worker.until(async { stopped.await.unwrap() }).run(&CHARGES, move |charge, job| {
+                began.send(format!("began {}", charge["amount"])).unwrap();
+                async move {
+                    match charge["amount"].as_u64() {
+                        Some(2) => assert_ne!(job.attempt, 1, "a panic is a failed attempt"),
+                        Some(3) => return Err(job.give_up("declined")),
+                        Some(4) => tokio::time::sleep(SLOW).await,
+                        _ => {}
+                    }
+                    Ok(json!({ "receipt": format!("attempt {}", job.attempt) }))
+                }
+            });
+        let task = tokio::spawn(async move { worker.await.unwrap() });
+        RustWorker { task, stop, lines }
+    }
+}
+
+struct RustWorker {
+    task: JoinHandle<()>,
+    stop: oneshot::Sender<()>,
+    lines: Receiver<String>,
+}
+
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "soak"]
-async fn workers_in_each_language_and_webhooks_end_each_job_once() {
-    let project = Project::counter();
-    project.set_module(include_str!("../../../guest-js/tests/modules/payments.ts"));
-    project.write("package.json", PACKAGE);
-    project.write("worker/main.ts", WORKER);
-    project.write("main.py", include_str!("workers/main.py"));
-    let port = free_ports();
-    let mut dev = project.quorate(&["dev", "--watch", "--client-port", &port.to_string()]);
-    dev.env("TMPDIR", project.path(""));
-    let (_dev, lines) = Process::with_log(dev);
-    wait_for_line(&lines, "worker version 1");
-    let endpoints = [0, 1, 2].map(|node| format!("tcp://127.0.0.1:{}", port + node));
-    let client = Client::builder(endpoints.clone()).connect().await.unwrap();
+async fn each_worker_reports_the_outcome_of_each_job() {
+    // No lease expires. So a busy computer causes no second attempt, and a job whose result is dropped never ends.
+    let module = MODULE.replace("leaseSeconds: 3,", "leaseSeconds: 600,");
+    assert_ne!(module, MODULE);
+    let payments = Payments::start(&module).await;
+    let client = &payments.client;
 
-    check_worker(&client, "failed: declined").await;
-    check_habits(&client, &lines, r#"no payment: {"status":"402"}"#).await;
-    let replace = || project.write("worker/main.ts", "console.log('version 2');");
-    check_stop(&client, &lines, replace).await;
-    wait_for_line(&lines, "worker version 2");
+    println!("the worker in TypeScript");
+    check_results(client, "failed: declined").await;
+    payments.replace_worker();
+    wait_for_line(&payments.lines, "worker version 2");
 
-    let mut python = Environment::mypy().command();
-    python.args(["-m", "mypy", "--strict", "main.py"]).current_dir(project.path(""));
-    quorate_tests::succeed(&mut python);
-    let mut python = project.command("python3");
-    python.args(["main.py", &format!("http://127.0.0.1:{}", port + 50)]);
-    let (mut python, lines) = Process::with_log(python);
-    check_worker(&client, "failed: declined").await;
-    check_stop(&client, &lines, || python.signal(Signal::TERM)).await;
-    assert!(python.wait().unwrap().success());
-    let mut python = project.command("python3");
-    python.args(["main.py", &format!("http://127.0.0.1:{}", port + 50), "async"]);
-    let (mut python, lines) = Process::with_log(python);
-    check_habits(&client, &lines, "the handler was cancelled").await;
+    println!("the worker in Python");
+    let (mut python, _lines) = payments.python_worker(&[]);
+    check_results(client, "failed: declined").await;
     python.signal(Signal::TERM);
     assert!(python.wait().unwrap().success());
 
-    let ((stop, stopped), (began, lines)) = (oneshot::channel::<()>(), std::sync::mpsc::channel());
-    let known = endpoints.clone();
-    let worker = Worker::new(move || Client::builder(known.clone())).concurrency(4);
-    let worker =
-        worker.until(async { stopped.await.unwrap() }).run(&CHARGES, move |charge, job| {
-            began.send(format!("began {}", charge["amount"])).unwrap();
-            async move {
-                match charge["amount"].as_u64() {
-                    Some(2) => assert_ne!(job.attempt, 1, "a panic is a failed attempt"),
-                    Some(3) => return Err(job.give_up("declined")),
-                    Some(4) => tokio::time::sleep(SLOW).await,
-                    _ => {}
-                }
-                Ok(json!({ "receipt": format!("attempt {}", job.attempt) }))
-            }
-        });
-    let worker = tokio::spawn(worker);
-    check_worker(&client, "failed: declined").await;
-    check_stop(&client, &lines, || stop.send(()).unwrap()).await;
-    worker.await.unwrap().unwrap();
+    println!("the worker in Rust");
+    let rust = payments.rust_worker();
+    check_results(client, "failed: declined").await;
+    rust.stop.send(()).unwrap();
+    rust.task.await.unwrap();
+
+    println!("quorate work");
+    let mut work = payments.project.quorate(&["work", "charges", "--exec", SCRIPT, "--jobs", "4"]);
+    work.args(["--endpoints", &payments.endpoints[0]]);
+    let (_work, _lines) = Process::with_log(work);
+    check_results(client, "failed: exit code 3").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_once() {
+    let payments = Payments::start(MODULE).await;
+    let Payments { lines, project, endpoints, client, .. } = &payments;
+
+    check_renewal(client).await;
+    check_habits(client, lines, r#"no payment: {"status":"402"}"#).await;
+    check_stop(client, lines, || payments.replace_worker()).await;
+    wait_for_line(lines, "worker version 2");
+
+    let mut mypy = Environment::mypy().command();
+    mypy.args(["-m", "mypy", "--strict", "main.py"]).current_dir(project.path(""));
+    quorate_tests::succeed(&mut mypy);
+    let (mut python, lines) = payments.python_worker(&[]);
+    check_renewal(client).await;
+    check_stop(client, &lines, || python.signal(Signal::TERM)).await;
+    assert!(python.wait().unwrap().success());
+    let (mut python, lines) = payments.python_worker(&["async"]);
+    check_habits(client, &lines, "the handler was cancelled").await;
+    python.signal(Signal::TERM);
+    assert!(python.wait().unwrap().success());
+
+    let rust = payments.rust_worker();
+    check_renewal(client).await;
+    check_stop(client, &rust.lines, || rust.stop.send(()).unwrap()).await;
+    rust.task.await.unwrap();
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/hook", listener.local_addr().unwrap());
@@ -211,15 +294,16 @@ async fn workers_in_each_language_and_webhooks_end_each_job_once() {
         }
     };
     let checks = async {
-        check_worker(&client, "failed: status 410: declined").await;
-        check_ignored_output(&client, work("mails"), &["binary", "long", "too long", "cut"]).await;
+        check_results(client, "failed: status 410: declined").await;
+        check_renewal(client).await;
+        check_ignored_output(client, work("mails"), &["binary", "long", "too long", "cut"]).await;
     };
     tokio::select! {
         () = server => {}
         () = checks => {}
     }
     let exec = project.quorate(&["work", "mails", "--exec", "sh", "--endpoints", &endpoints[0]]);
-    check_ignored_output(&client, exec, &[r"printf '\377'", "head -c 2000000 /dev/zero"]).await;
+    check_ignored_output(client, exec, &[r"printf '\377'", "head -c 2000000 /dev/zero"]).await;
 }
 
 /// Mails have no result, so each is done at its first attempt, whatever the output is.

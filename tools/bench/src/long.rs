@@ -150,6 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "soak"]
     fn ratios_use_whole_minutes_and_the_worst_window() {
         let rates = [90.0, 100.0, 110.0, 10.0, 70.0, 80.0, 75.0];
         let mut windows = rates.map(|rate| Window { rate, p99_ms: 900.0 / rate });
@@ -159,6 +160,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "soak"]
     fn only_responses_with_an_error_are_refusals() {
         let metrics = "quorate_http_requests_total{route=\"call\",status=\"200\"} 500\n\
                        quorate_http_requests_total{route=\"call\",status=\"429\"} 7\n\

@@ -128,6 +128,7 @@ mod tests {
     use super::check;
 
     #[test]
+    #[ignore = "soak"]
     fn audit_finds_lost_money_an_overdraft_and_a_lost_transfer() {
         let error = |balances, expected| check(balances, expected).unwrap_err().to_string();
         check(&[0, 2000], &[0, 2000]).unwrap();

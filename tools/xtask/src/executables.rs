@@ -16,7 +16,17 @@ pub(crate) struct TestExecutable {
 impl TestExecutable {
     /// Creates a command that runs the tests in the directory of their crate, as cargo does.
     pub(crate) fn command(&self) -> Command {
-        let mut command = Command::new(&self.path);
+        self.configure(Command::new(&self.path))
+    }
+
+    /// Like [`Self::command`], but the tests get only the CPU time that others leave.
+    pub(crate) fn background_command(&self) -> Command {
+        let mut nice = Command::new("nice");
+        nice.args(["-n", "19"]).arg(&self.path);
+        self.configure(nice)
+    }
+
+    fn configure(&self, mut command: Command) -> Command {
         command
             .current_dir(&self.crate_dir)
             .env("CARGO_MANIFEST_DIR", &self.crate_dir)
@@ -26,23 +36,24 @@ impl TestExecutable {
     }
 }
 
-/// Creates the command `cargo test` for the whole workspace, with clippy as its compiler.
+/// Creates a command such as `cargo test` for the whole workspace, with clippy as its compiler.
 ///
 /// So one build gives both the lints and the tests. `cargo clippy` would check all dependencies
 /// once more, which takes minutes.
-pub(crate) fn cargo_test() -> Command {
+pub(crate) fn cargo_with_clippy(subcommand: &str) -> Command {
     let mut cargo = workspace::cargo();
     cargo
-        .args(["test", "--workspace"])
+        .args([subcommand, "--workspace"])
         .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
         .env("QUORATE_BINARY", workspace::quorate());
     cargo
 }
 
-/// Builds all tests. Prints the messages of the compiler and of clippy, and fails if there are any.
-pub(crate) fn build() -> Result<Vec<TestExecutable>> {
-    let mut cargo = cargo_test();
-    cargo.args(["--no-run", "--message-format=json"]).stderr(Stdio::inherit());
+/// Builds the tests that the flags in `targets` select. Prints the messages of the compiler and of clippy, and fails if
+/// there are any.
+pub(crate) fn build(targets: &[&str]) -> Result<Vec<TestExecutable>> {
+    let mut cargo = cargo_with_clippy("test");
+    cargo.args(["--no-run", "--message-format=json"]).args(targets).stderr(Stdio::inherit());
     let output = cargo.output().with_context(|| format!("run {cargo:?}"))?;
     let (mut executables, mut is_clean) = (Vec::new(), true);
     for message in String::from_utf8(output.stdout)?.lines() {

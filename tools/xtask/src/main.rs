@@ -13,7 +13,7 @@ mod soak;
 mod test;
 mod workspace;
 
-use std::process::Command;
+use std::process::{Command, ExitCode};
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
@@ -33,7 +33,7 @@ enum XtaskCommand {
     Check,
     /// Check the same, and run all tests but the long ones
     Test,
-    /// Run the long tests, in random order and with random seeds
+    /// Run the long tests: all of them, random ones, or the set of CI
     Soak(soak::SoakArgs),
     /// Start three nodes, and kill the leader while a client uses its session
     Demo,
@@ -56,11 +56,11 @@ enum XtaskCommand {
     },
 }
 
-fn main() -> Result<()> {
+fn main() -> Result<ExitCode> {
     match XtaskArgs::parse().command {
         XtaskCommand::Check => check::run(),
         XtaskCommand::Test => test::run(),
-        XtaskCommand::Soak(arguments) => soak::run(&arguments),
+        XtaskCommand::Soak(arguments) => return soak::run(&arguments),
         XtaskCommand::Demo => run_test_program("demo", &[]),
         XtaskCommand::Modules(arguments) => modules::run(&arguments),
         XtaskCommand::JsRuntime => js_runtime::run(),
@@ -70,7 +70,8 @@ fn main() -> Result<()> {
         XtaskCommand::Freeze { version, commit } => {
             run_test_program("freeze", &[&version, &commit])
         }
-    }
+    }?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Runs a program of `tests/src/bin/`.

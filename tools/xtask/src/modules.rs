@@ -14,7 +14,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use quorate_toolchain::{GuestToolchain, TARGET, process};
 use sha2::{Digest, Sha256};
 
-use crate::{module_c, workspace};
+use crate::{executables, module_c, workspace};
 
 /// The prebuilt modules in Rust. The package of `NAME` is `quorate-module-NAME`.
 const MODULES: [&str; 4] = ["counter", "kv", "probe", "work-queue"];
@@ -177,16 +177,10 @@ fn prebuilt(module: &str) -> PathBuf {
 /// Builds the program that compares two builds of a module, and the program `quorate`.
 ///
 /// They are separate from this program, because the engine takes minutes to compile, and no other
-/// command needs it. With `--workspace`, they share the compiled engine with the tests.
+/// command needs it. They share all compiled crates with the tests.
 fn build_tools() -> Result<()> {
-    process::run(
-        workspace::cargo().args(["build", "--workspace", "--features", "quorate-sim/wasm"]).args([
-            "--example",
-            "compare_modules",
-            "--bin",
-            "quorate",
-        ]),
-    )?;
+    let targets = ["--example", "compare_modules", "--bin", "quorate"];
+    process::run(executables::cargo_with_clippy("build").args(targets))?;
     Ok(())
 }
 

@@ -3,15 +3,27 @@
 //! These tests have the attribute `#[ignore = "soak"]`. Each one runs in a process of its own. Its
 //! `QUORATE_SEED` is first the seed of the run, and then a random one.
 
-use std::collections::VecDeque;
+mod lists;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::num::NonZeroUsize;
+use std::process::ExitCode;
 use std::sync::Mutex;
+use std::thread::{self, available_parallelism};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use quorate_toolchain::process;
 
 use crate::executables::{self, TestExecutable};
 use crate::modules;
+
+/// The seed of `--ci`, so that a commit always gets the same cases.
+const CI_SEED: u32 = 2000;
+/// Number of seeds that the simulation runs with `--ci`.
+const CI_SIMULATIONS: u32 = 20;
+/// `cargo xtask test` builds neither the examples nor the benchmarks.
+const TARGETS: [&str; 4] = ["--tests", "--examples", "--bin", "quorate-bench"];
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SoakArgs {
@@ -21,96 +33,217 @@ pub(crate) struct SoakArgs {
     /// Run each test once instead, without a time limit
     #[arg(long)]
     all: bool,
+    /// Run the fixed set that must pass before a merge; a skipped test counts as failed
+    #[arg(long, conflicts_with_all = ["minutes", "all", "seed"])]
+    ci: bool,
     /// Repeat the run that printed this seed
     #[arg(long)]
     seed: Option<u32>,
-    /// Run only tests whose name contains this text
-    filter: Option<String>,
+    /// Run this many tests at the same time [default: two for each core]
+    #[arg(long, value_name = "TESTS")]
+    jobs: Option<NonZeroUsize>,
+    /// Leave out tests whose name contains this text; can be repeated
+    #[arg(long, value_name = "TEXT")]
+    skip: Vec<String>,
+    /// Run only tests whose name contains one of these texts
+    filters: Vec<String>,
+}
+
+impl SoakArgs {
+    fn selects(&self, name: &str) -> bool {
+        let is_in_name = |text: &String| name.contains(text.as_str());
+        let is_wanted = self.filters.is_empty() || self.filters.iter().any(is_in_name);
+        let is_in_set = !self.ci || lists::position(lists::CI, name).is_some();
+        is_wanted && is_in_set && !self.skip.iter().any(is_in_name)
+    }
 }
 
 #[derive(Debug, Clone)]
 struct SoakTest {
     executable: TestExecutable,
     name: String,
+    seed: u32,
 }
 
-pub(crate) fn run(arguments: &SoakArgs) -> Result<()> {
+/// The tests that have not started yet.
+struct TestQueue {
+    waiting: VecDeque<SoakTest>,
+    /// The groups of the running tests.
+    busy_groups: BTreeSet<usize>,
+    /// Until this time, each test that starts is queued again with a new seed.
+    repeat_until: Option<Instant>,
+    random: fastrand::Rng,
+}
+
+enum TestOutcome {
+    Passed,
+    /// Has the reason.
+    Skipped(String),
+    /// Has the output of the test.
+    Failed(String),
+}
+
+#[derive(Default)]
+struct SoakSummary {
+    passed: usize,
+    /// Names and reasons.
+    skipped: Vec<String>,
+    failed: Vec<String>,
+}
+
+pub(crate) fn run(arguments: &SoakArgs) -> Result<ExitCode> {
     modules::set_up_compiler()?;
-    let mut tests = find_tests()?;
-    if let Some(filter) = &arguments.filter {
-        tests.retain(|test| test.name.contains(filter.as_str()));
-    }
+    let seed = if arguments.ci { Some(CI_SEED) } else { arguments.seed };
+    let seed = seed.unwrap_or_else(|| fastrand::u32(..));
+    let mut tests = find_tests(seed)?;
+    check_lists(&tests)?;
+    tests.retain(|test| arguments.selects(&test.name));
     ensure!(!tests.is_empty(), "no long test has this name");
-    let seed = arguments.seed.unwrap_or_else(|| fastrand::u32(..));
-    println!("{} tests; --seed {seed} repeats this run", tests.len());
+    println!("{} tests, with the seed {seed}", tests.len());
 
     let mut random = fastrand::Rng::with_seed(seed.into());
-    if !arguments.all {
+    let mut repeat_until = None;
+    if arguments.all || arguments.ci {
+        tests.sort_by_key(|test| lists::position(lists::LONGEST, &test.name).unwrap_or(usize::MAX));
+    } else {
         random.shuffle(&mut tests);
+        repeat_until = Some(Instant::now() + Duration::from_secs(60 * arguments.minutes));
     }
-    let end = Instant::now() + Duration::from_secs(60 * arguments.minutes);
-    let tests: VecDeque<_> = tests.into_iter().map(|test| (test, seed)).collect();
-    let queue = Mutex::new((tests, random));
-    let next = || {
-        let (tests, random) = &mut *queue.lock().ok()?;
-        let (test, seed) = tests.pop_front()?;
-        if !arguments.all {
-            if Instant::now() >= end {
-                return None;
-            }
-            tests.push_back((test.clone(), random.u32(..)));
-        }
-        Some((test, seed))
-    };
-    let failed = Mutex::new(Vec::new());
-    std::thread::scope(|scope| {
-        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(|| {
-                while let Some((test, seed)) = next() {
-                    if let Err(error) = run_test(&test, seed) {
-                        println!("{error:#}");
-                        failed.lock().expect("no thread panics").push(test.name);
-                    }
-                }
-            });
-        }
-    });
-    let failed = failed.into_inner()?;
-    if !failed.is_empty() {
-        bail!("{} failed:\n  {}", failed.len(), failed.join("\n  "));
-    }
-    Ok(())
+    let waiting = tests.into();
+    let queue = TestQueue { waiting, busy_groups: BTreeSet::new(), repeat_until, random };
+    let summary = run_tests(queue, arguments);
+    summary.print();
+    Ok(if summary.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Builds all tests, and lists the ignored ones.
-fn find_tests() -> Result<Vec<SoakTest>> {
+fn find_tests(seed: u32) -> Result<Vec<SoakTest>> {
     let mut tests = Vec::new();
-    for executable in executables::build()? {
+    for executable in executables::build(&TARGETS)? {
         let listed = process::read(executable.command().args(["--list", "--ignored"]))?;
         for name in listed.lines().filter_map(|line| line.strip_suffix(": test")) {
-            tests.push(SoakTest { executable: executable.clone(), name: name.to_owned() });
+            tests.push(SoakTest { executable: executable.clone(), name: name.to_owned(), seed });
         }
     }
     Ok(tests)
 }
 
-fn run_test(test: &SoakTest, seed: u32) -> Result<()> {
-    let began = Instant::now();
-    let mut command = test.executable.command();
-    command.args(["--ignored", "--exact", &test.name]).env("QUORATE_SEED", seed.to_string());
-    let output = command.output().with_context(|| format!("run {command:?}"))?;
-    let seconds = began.elapsed().as_secs();
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() {
-        match stderr.lines().find_map(|line| line.strip_prefix("SKIPPED: ")) {
-            Some(reason) => println!("{seconds:>5} s  SKIPPED {}: {reason}", test.name),
-            None => println!("{seconds:>5} s  ok      {}", test.name),
-        }
-        return Ok(());
+/// Fails if an entry of a list stands for no test. Otherwise a renamed test would leave CI unnoticed.
+fn check_lists(tests: &[SoakTest]) -> Result<()> {
+    let all_lists = [lists::CI, lists::LONGEST].into_iter().chain(lists::GROUPS.iter().copied());
+    for entry in all_lists.flatten() {
+        ensure!(
+            tests.iter().any(|test| test.name.starts_with(entry)),
+            "no long test begins with {entry}: correct tools/xtask/src/soak/lists.rs"
+        );
     }
-    bail!(
-        "{seconds:>5} s  FAILED  {}\n{}{stderr}to repeat it: QUORATE_SEED={seed} {command:?}",
-        test.name,
-        String::from_utf8_lossy(&output.stdout),
-    )
+    Ok(())
+}
+
+fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
+    // Most tests spend their time waiting for nodes.
+    let default_jobs = 2 * available_parallelism().map_or(1, usize::from);
+    let queue = Mutex::new(queue);
+    let summary = Mutex::new(SoakSummary::default());
+    let work = || {
+        let mut next = queue.lock().expect("no thread panics").next(None);
+        while let Some(test) = next {
+            let began = Instant::now();
+            let outcome = test.run(arguments.ci);
+            summary.lock().expect("no thread panics").add(&test.name, outcome, began.elapsed());
+            next = queue.lock().expect("no thread panics").next(Some(&test));
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..arguments.jobs.map_or(default_jobs, usize::from) {
+            scope.spawn(work);
+        }
+    });
+    summary.into_inner().expect("no thread panics")
+}
+
+impl TestQueue {
+    /// Returns the first test whose group is free. If only tests of busy groups are left, the threads of these
+    /// groups will run them.
+    fn next(&mut self, ended: Option<&SoakTest>) -> Option<SoakTest> {
+        if let Some(group) = ended.and_then(|test| lists::group(&test.name)) {
+            self.busy_groups.remove(&group);
+        }
+        if self.repeat_until.is_some_and(|end| Instant::now() >= end) {
+            return None;
+        }
+        let can_start = |test: &SoakTest| {
+            lists::group(&test.name).is_none_or(|group| !self.busy_groups.contains(&group))
+        };
+        let position = self.waiting.iter().position(can_start)?;
+        let test = self.waiting.remove(position)?;
+        self.busy_groups.extend(lists::group(&test.name));
+        if self.repeat_until.is_some() {
+            self.waiting.push_back(SoakTest { seed: self.random.u32(..), ..test.clone() });
+        }
+        Some(test)
+    }
+}
+
+impl SoakTest {
+    fn run(&self, is_ci: bool) -> TestOutcome {
+        let mut command = if self.name.starts_with(lists::SIMULATION) {
+            self.executable.background_command()
+        } else {
+            self.executable.command()
+        };
+        command.args(["--ignored", "--exact", &self.name]);
+        command.env("QUORATE_SEED", self.seed.to_string());
+        if is_ci {
+            command.env("QUORATE_SEEDS", CI_SIMULATIONS.to_string()).env_remove("QUORATE_CASES");
+        }
+        let output = match command.output() {
+            Ok(output) => output,
+            Err(error) => return TestOutcome::Failed(format!("run {command:?}: {error}")),
+        };
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        if !output.status.success() {
+            return TestOutcome::Failed(format!("{stdout}{stderr}to repeat it: {command:?}"));
+        }
+        match stderr.lines().find_map(|line| line.strip_prefix("SKIPPED: ")) {
+            Some(reason) if is_ci => TestOutcome::Failed(format!("it was skipped: {reason}")),
+            Some(reason) => TestOutcome::Skipped(reason.to_owned()),
+            None => TestOutcome::Passed,
+        }
+    }
+}
+
+impl SoakSummary {
+    /// Prints and counts the outcome of a test.
+    fn add(&mut self, name: &str, outcome: TestOutcome, duration: Duration) {
+        let seconds = duration.as_secs();
+        match outcome {
+            TestOutcome::Passed => {
+                println!("{seconds:>5} s  ok      {name}");
+                self.passed += 1;
+            }
+            TestOutcome::Skipped(reason) => {
+                println!("{seconds:>5} s  SKIPPED {name}: {reason}");
+                self.skipped.push(format!("{name}: {reason}"));
+            }
+            TestOutcome::Failed(output) => {
+                println!("{seconds:>5} s  FAILED  {name}\n{output}");
+                self.failed.push(name.to_owned());
+            }
+        }
+    }
+
+    fn print(&self) {
+        for (title, tests) in [("skipped", &self.skipped), ("failed", &self.failed)] {
+            if !tests.is_empty() {
+                println!("{title}:\n  {}", tests.join("\n  "));
+            }
+        }
+        print!("{} passed, {} failed", self.passed, self.failed.len());
+        if !self.skipped.is_empty() {
+            print!(", {} skipped", self.skipped.len());
+        }
+        println!();
+    }
 }

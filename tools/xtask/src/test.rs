@@ -19,10 +19,10 @@ const EXECUTABLES_AT_ONCE: usize = 2;
 
 pub(crate) fn run() -> Result<()> {
     check::without_compiling()?;
-    let mut executables = executables::build()?;
+    let mut executables = executables::build(&["--tests"])?;
     // The largest ones take the longest, so they must not start last.
     executables.sort_by_key(|it| Reverse(fs::metadata(&it.path).map_or(0, |file| file.len())));
-    let mut doctests = executables::cargo_test();
+    let mut doctests = executables::cargo_with_clippy("test");
     doctests.args(["--doc", "--no-fail-fast"]);
     let mut suites = vec![("doctests".to_owned(), doctests)];
     for executable in &executables {

@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 
 use quorate_tests::free_ports;
 
-use super::{CrateDir, succeeded, target_dir};
+use super::{CrateDir, KEEP_SDK, succeeded, target_dir};
 
 const TUTORIAL: &str = include_str!("../../../../docs/start/rust.md");
 
@@ -65,6 +65,7 @@ fn script(document: &str) -> String {
                     if let Some(crate_) = line.strip_prefix("quorate new ") {
                         let name = crate_.split(' ').next().unwrap();
                         script += &format!("ln -s \"$SHARED\" {name}/target\n");
+                        script += &format!("sh -c '{KEEP_SDK}' sh {name}\n");
                     }
                 }
             }
@@ -76,7 +77,6 @@ fn script(document: &str) -> String {
 
 /// Runs a script that ends at the first failed command.
 fn bash(folder: &Path, script: &str) -> Output {
-    fs::create_dir_all(folder).unwrap();
     fs::create_dir_all(target_dir()).unwrap();
     fs::write(folder.join("script"), script).unwrap();
     let port = free_ports().to_string();
@@ -97,13 +97,13 @@ fn bash(folder: &Path, script: &str) -> Output {
 #[test]
 #[ignore = "soak"]
 fn walkthrough_works() {
-    let dir = CrateDir::lock("walkthrough");
+    let dir = CrateDir::lock();
     let steps = script(TUTORIAL)
         .replacen("quorate dev --watch", "", 1)
         .replacen("quorate module deploy v2.wasm", "start_users\nquorate module deploy v2.wasm", 1)
         .replacen("quorate module rollback", "sleep 1\nquorate module rollback", 1);
     let script = format!("{}{steps}check_users\ntamper\n", include_str!("walkthrough.sh"));
-    let output = bash(&dir.folder, &script);
+    let output = bash(&dir.parent, &script);
     let stdout = succeeded("docs/start/rust.md", &output);
     let rights = stdout.lines().filter(|line| line.ends_with("all of them right"));
     assert_eq!(rights.count(), 2, "{stdout}");
@@ -127,7 +127,7 @@ printed() {
 #[test]
 #[ignore = "soak"]
 fn tutorial_replaces_a_module_when_it_is_saved() {
-    let dir = CrateDir::lock("readme");
+    let dir = CrateDir::lock();
     let (first_part, _) = TUTORIAL.split_once("## Deploy it").unwrap();
     // The cluster needs no second shell.
     let start = script(first_part).replace("--watch", "--watch --offline > ../dev.log &");
@@ -144,7 +144,7 @@ fn tutorial_replaces_a_module_when_it_is_saved() {
         echo \"second: $({call})\"
         cargo run --quiet --package counter-client -- \"$QUORATE_ENDPOINTS\"\n"
     );
-    let stdout = succeeded("docs/start/rust.md", &bash(&dir.folder, &script));
+    let stdout = succeeded("docs/start/rust.md", &bash(&dir.parent, &script));
     assert!(stdout.contains(&format!("first: {response}")), "{stdout}");
     // The data has stayed, and the new code answers.
     assert!(stdout.contains("second: 100\n"), "{stdout}");

@@ -21,7 +21,7 @@ fn number(variable: &str, default: u64) -> u64 {
 #[test]
 #[ignore = "soak"]
 fn collections_behave_like_a_plain_map_in_the_engine() {
-    let dir = CrateDir::create("model", "empty");
+    let dir = CrateDir::create("empty");
     let folder = &dir.folder;
     let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
     let (head, rest) = manifest.split_once("[dependencies]").unwrap();
@@ -35,7 +35,7 @@ fn collections_behave_like_a_plain_map_in_the_engine() {
     let seeds = (0..number("QUORATE_CASES", 1000)).map(|case| first.wrapping_add(case));
     let steps = seeds.map(|seed| format!(r#"{{"command":{{"payload":{{"json":{seed}}}}}}}"#));
     fs::write(folder.join("cases.jsonl"), steps.collect::<Vec<_>>().join("\n")).unwrap();
-    let module = target_dir().join("model.wasm");
+    let module = target_dir().join("counter.wasm");
     let run = ["module", "run", module.to_str().unwrap(), "--script", "cases.jsonl"];
     succeeded("quorate module run", &quorate(folder, &run));
 }

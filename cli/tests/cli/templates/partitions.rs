@@ -8,12 +8,12 @@ use quorate_guest::partition_of;
 use quorate_tests::{Process, free_ports};
 use rustix::process::Signal;
 
-use super::{CrateDir, quorate, succeeded, target_dir};
+use super::{CRATE, CrateDir, quorate, succeeded, target_dir};
 
 #[test]
 #[ignore = "soak"]
 fn transfer_crosses_partitions_and_outlives_a_restart() {
-    let dir = CrateDir::create("partitioned-bank", "partitioned");
+    let dir = CrateDir::create("partitioned");
     let folder = &dir.folder;
     fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/../Cargo.lock"), folder.join("Cargo.lock"))
         .unwrap();
@@ -31,8 +31,7 @@ fn transfer_crosses_partitions_and_outlives_a_restart() {
         (process, lines)
     };
     let run = |key: &str, line: &str| {
-        let line =
-            format!("--service partitioned-bank --partition {} {line}", partition_of(key, 4));
+        let line = format!("--service {CRATE} --partition {} {line}", partition_of(key, 4));
         let output = quorate(folder, &line.split(' ').collect::<Vec<_>>());
         succeeded(&line, &output);
         String::from_utf8(output.stdout).unwrap()

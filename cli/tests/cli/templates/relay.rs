@@ -36,8 +36,7 @@ fn settings() -> Settings {
 
 /// Builds the template, or another source in its place.
 fn build_module(source: Option<&str>) -> Vec<u8> {
-    let name = if source.is_some() { "earlier-bank" } else { "relayed-bank" };
-    let dir = CrateDir::create(name, "partitioned");
+    let dir = CrateDir::create("partitioned");
     if let Some(source) = source {
         fs::write(dir.folder.join("src/lib.rs"), source).unwrap();
     }
@@ -303,7 +302,7 @@ const TOTAL: Item<u64> = Item::new("total");
 
 pub struct Bank;
 
-#[module(name = "relayed-bank", collections(BALANCES, TOTAL))]
+#[module(collections(BALANCES, TOTAL))]
 impl Bank {
     #[query]
     fn total(cx: &ReadContext) -> Result<u64> {

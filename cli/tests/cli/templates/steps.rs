@@ -77,7 +77,7 @@ fn build(folder: &Path, source: &str, file: &str) {
     fs::write(folder.join("src/lib.rs"), source).unwrap();
     let built = quorate(folder, &["module", "build", "--offline"]);
     succeeded("quorate module build", &built);
-    fs::copy(target_dir().join("prices.wasm"), folder.join(file)).unwrap();
+    fs::copy(target_dir().join("counter.wasm"), folder.join(file)).unwrap();
 }
 
 fn script() -> String {
@@ -109,7 +109,7 @@ fn script() -> String {
 #[test]
 #[ignore = "soak"]
 fn failed_migration_step_undoes_the_others() {
-    let dir = CrateDir::create("prices", "empty");
+    let dir = CrateDir::create("empty");
     let folder = &dir.folder;
     build(folder, &source(1, ""), "one.wasm");
     build(folder, &source(2, &migrations(2400)), "unfit.wasm");

@@ -88,7 +88,7 @@ fn append(file: PathBuf, text: &str) {
 #[test]
 #[ignore = "soak"]
 fn saved_file_is_built_and_deployed_over_the_data() {
-    let dir = CrateDir::create("watched", "seats");
+    let dir = CrateDir::create("seats");
     let path = |file: &str| dir.folder.join(file);
     append(path("Cargo.toml"), "\n[package.metadata.quorate]\nclients = [\"web/seats.ts\"]\n");
     append(path("src/lib.rs"), "\nconst _: u8 = \"mistake\";\n");
@@ -129,7 +129,7 @@ fn saved_file_is_built_and_deployed_over_the_data() {
     }
     assert!(fs::read_to_string(path("web/seats.ts")).unwrap().contains("seatsOf"));
     let mut output = String::new();
-    while !output.contains("watched::end_hold\n") {
+    while !output.contains("counter::end_hold\n") {
         output += &(dev.lines.recv_timeout(DEADLINE).unwrap() + "\n");
     }
     assert_eq!(output.matches("warn: odd").count(), 1, "{output}");
@@ -189,7 +189,7 @@ export_module!(Stock);
 #[test]
 #[ignore = "soak"]
 fn loop_reports_broken_clients_and_data_that_does_not_fit() {
-    let dir = CrateDir::create("stock", "empty");
+    let dir = CrateDir::create("empty");
     fs::write(dir.folder.join("src/lib.rs"), STOCK).unwrap();
     let flags = ["--nodes", "1", "--data-dir", "data"];
     let dev = Loop::start(&dir.folder, &flags);
@@ -226,7 +226,7 @@ fn loop_reports_broken_clients_and_data_that_does_not_fit() {
 #[test]
 #[ignore = "soak"]
 fn loop_starts_empty_if_the_user_has_agreed() {
-    let dir = CrateDir::create("emptied", "empty");
+    let dir = CrateDir::create("empty");
     fs::write(dir.folder.join("src/lib.rs"), STOCK).unwrap();
     let dev = Loop::start(&dir.folder, &["--nodes", "1", "--yes"]);
     dev.read_until(DEPLOYED);

@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
+use std::path::PathBuf;
 use std::process::Command;
 
 use quorate_tests::{Cluster, Settings, release, released_binary, succeed};
@@ -44,21 +45,30 @@ async fn generated_clients_use_the_tls_of_a_node_and_close_their_sessions() {
 
 #[tokio::test]
 #[ignore = "soak"]
-async fn concurrent_calls_share_requests_unless_the_node_is_too_old() {
+async fn concurrent_calls_share_requests() {
+    let gathered = gathered_requests(None).await;
+    assert!((50..150).contains(&gathered), "{gathered}");
+}
+
+#[tokio::test]
+#[ignore = "soak"]
+async fn calls_go_alone_to_a_node_that_is_too_old() {
+    let commit = fs::read_to_string(release::directory("0.1.2").join("commit")).unwrap();
+    let old = released_binary(commit.trim()).unwrap().expect("the history has the release");
+    assert_eq!(gathered_requests(Some(old)).await, 0);
+}
+
+/// Runs programs with many concurrent calls. Returns the number of requests that the node has taken at `/v1/calls`.
+async fn gathered_requests(binary: Option<PathBuf>) -> u64 {
     let project = Project::new();
     project.generate("client", &prebuilt("counter"), &[]);
     project.copy(&["gathering.ts", "gathering.py"]);
-    let commit = fs::read_to_string(release::directory("0.1.2").join("commit")).unwrap();
-    let old = released_binary(commit.trim()).unwrap().expect("the history has the release");
-    for (binary, requests) in [(None, 50..150), (Some(old), 0..1)] {
-        let module = "counter".to_owned();
-        let settings = Settings { nodes: 1, http: true, module, binary, ..Settings::default() };
-        let cluster = Cluster::start_with(settings).await.unwrap();
-        project.check_and_run("gathering", &urls(&cluster));
-        let metrics = cluster.metrics(cluster.ids()[0]).await.unwrap();
-        let gathered = metrics.get("quorate_http_requests_total{route=\"calls\",status=\"200\"}");
-        assert!(requests.contains(&gathered), "{gathered}");
-    }
+    let module = "counter".to_owned();
+    let settings = Settings { nodes: 1, http: true, module, binary, ..Settings::default() };
+    let cluster = Cluster::start_with(settings).await.unwrap();
+    project.check_and_run("gathering", &urls(&cluster));
+    let metrics = cluster.metrics(cluster.ids()[0]).await.unwrap();
+    metrics.get("quorate_http_requests_total{route=\"calls\",status=\"200\"}")
 }
 
 /// Starts a server that gives the same response to all requests. Returns its URL.

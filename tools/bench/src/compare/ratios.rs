@@ -132,6 +132,7 @@ mod tests {
     use crate::compare::results::{Results, Row};
 
     #[test]
+    #[ignore = "soak"]
     fn best_peer_has_the_shortest_time_or_the_highest_rate_at_its_best_load() {
         let mut results = Results::default();
         let mut add = |system, table, load: &[_], rate, time| {
@@ -158,6 +159,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "soak"]
     fn sessions_are_compared_with_etcd_and_the_failover_with_zookeeper() {
         let mut results = Results::default();
         for (system, rate, time) in

@@ -1,0 +1,87 @@
+//! Commands that generated clients must repeat, because the responses are lost.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use quorate_tests::{Cluster, Settings};
+
+use super::Programs;
+use crate::http::call;
+
+/// Number of commands that both programs together send for a byte of their input.
+const COMMANDS_PER_ROUND: usize = 45 * Programs::COUNT;
+
+/// Starts a proxy that cuts the connection in place of every second result. Returns its URL.
+///
+/// `results` counts the results that the node has sent.
+fn lossy_proxy(node: SocketAddr, results: Arc<AtomicUsize>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(node) else { continue };
+            let results = Arc::clone(&results);
+            thread::spawn(move || forward(&client, &server, &results));
+        }
+    });
+    url
+}
+
+/// Forwards one connection. A failure only means that one side has closed it.
+fn forward(mut client: &TcpStream, mut server: &TcpStream, results: &AtomicUsize) {
+    thread::scope(|scope| {
+        scope.spawn(move || {
+            let _ = io::copy(&mut client, &mut server);
+            let _ = server.shutdown(Shutdown::Both);
+        });
+        let mut buffer = [0; 16_384];
+        while let Ok(length @ 1..) = server.read(&mut buffer) {
+            let bytes = &buffer[..length];
+            let is_lost =
+                has_result(bytes) && results.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
+            if is_lost || client.write_all(bytes).is_err() {
+                break;
+            }
+        }
+        let _ = client.shutdown(Shutdown::Both);
+    });
+}
+
+/// Tells if a part of a response proves that a command was applied, alone or in a request with others.
+fn has_result(bytes: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(bytes);
+    text.contains("quorate-index:") || text.contains(r#""status":200"#)
+}
+
+#[tokio::test]
+async fn commands_take_effect_once_although_responses_are_lost_and_the_leader_is_killed() {
+    let settings = Settings { module: "counter".to_owned(), http: true, ..Settings::default() };
+    let mut cluster = Cluster::start_with(settings).await.unwrap();
+    let results = Arc::new(AtomicUsize::new(0));
+    let proxy = |node| lossy_proxy(cluster.http_address(node), Arc::clone(&results));
+    let urls: Vec<String> = cluster.ids().into_iter().map(proxy).collect();
+    let typescript = include_str!("repeats.ts");
+    let python = include_str!("repeats.py");
+    let mut programs = Programs::start(&cluster, &urls, typescript, python);
+
+    let mut totals: Vec<usize> = Vec::new();
+    programs.write(b"++");
+    while totals.len() < 2 * COMMANDS_PER_ROUND {
+        totals.push(programs.line().1.parse().unwrap());
+        if totals.len() == COMMANDS_PER_ROUND {
+            // Meanwhile, the programs go on.
+            let leader = cluster.wait_for_leader().await.unwrap();
+            cluster.kill_node(leader).unwrap();
+        }
+    }
+
+    // Each command took effect once, and its caller got the response.
+    totals.sort_unstable();
+    assert!(totals.iter().copied().eq(1..=2 * COMMANDS_PER_ROUND), "{totals:?}");
+    assert_eq!(call(&cluster, 0, "/v1/query", "unused", "").await, totals.len().to_string());
+    let results = results.load(Ordering::Relaxed);
+    assert!(results >= COMMANDS_PER_ROUND, "the proxies have seen only {results} results");
+}

@@ -1,0 +1,17 @@
+// For each byte of the input, adds 1 in 45 commands, and prints the totals.
+
+import { readSync } from "node:fs";
+import { Counter } from "./client";
+
+async function main(): Promise<void> {
+  const counter = new Counter(process.argv.slice(2));
+  while (readSync(0, new Uint8Array(1)) > 0) {
+    // A command with such a long timeout gets an idempotency key, and the others get only numbers.
+    for (const options of [{}, { ordered: false }, { timeout: 300_000 }]) {
+      const add = async () => console.log(await counter.add(1, options));
+      for (let count = 0; count < 5; count++) await add();
+      await Promise.all(Array.from({ length: 10 }, add));
+    }
+  }
+}
+main();

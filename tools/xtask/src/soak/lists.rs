@@ -1,0 +1,68 @@
+//! Lists of long tests. An entry stands for all tests whose names begin with it.
+
+/// The tests of `cargo xtask soak --ci`.
+pub(super) const CI: &[&str] = &[
+    SIMULATION,
+    // The tutorial in Rust, and the model of the Rust library in the engine.
+    "templates::documents::",
+    "templates::model::",
+    // The tests of the TypeScript library, its comparison with the Rust library, and its tutorial.
+    "typescript::library_passes_its_tests",
+    // Generated clients: their model, their values, and programs that were written for released clients.
+    "interop::generated::live::clients_agree_with_a_model",
+    "interop::generated::values::clients_of_random_schemas",
+    "interop::generated::values::programs_for_released_clients",
+    "interop::generated::released::",
+    "interop::generated::connections::generated_clients_say_not_applied",
+    "interop::generated::streams_of_generated_clients",
+    // Workers.
+    "typescript::workers::",
+    "command_line::work_command::",
+    // Killed nodes, and nodes with different data.
+    "faults::crash::kill::",
+    "consistency_checks::",
+    // The calculations of `tools/bench`.
+    "compare::ratios::tests::",
+    "long::tests::",
+    "transfers::tests::",
+];
+
+/// This test keeps all cores busy, and has virtual time. So it runs at the lowest priority.
+pub(super) const SIMULATION: &str = "simulation::many_seeds";
+
+/// These tests start first, in this order, because they take minutes.
+pub(super) const LONGEST: &[&str] = &[
+    "templates::",
+    "releases::rolling",
+    "access::recovery::node_of_the_last_release",
+    "interop::generated::connections::calls_go_alone",
+    "typescript::library_passes_its_tests",
+    SIMULATION,
+    "production::",
+    "typescript::",
+    "interop::generated::",
+];
+
+/// The tests of a group run one after the other.
+pub(super) const GROUPS: &[&[&str]] = &[
+    // These share a directory, and would wait for its lock.
+    &["templates::"],
+    // These may have to build a release.
+    &[
+        "releases::rolling",
+        "access::recovery::node_of_the_last_release",
+        "interop::generated::connections::calls_go_alone",
+    ],
+    // Each of these starts a control plane.
+    &["production::kubernetes::"],
+];
+
+/// Returns the position of the first entry that stands for the test `name`.
+pub(super) fn position(list: &[&str], name: &str) -> Option<usize> {
+    list.iter().position(|entry| name.starts_with(entry))
+}
+
+/// Returns the position of the test's group in [`GROUPS`].
+pub(super) fn group(name: &str) -> Option<usize> {
+    GROUPS.iter().position(|group| position(group, name).is_some())
+}
