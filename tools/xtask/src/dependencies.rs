@@ -1,5 +1,7 @@
 //! Checks the licence and the source of each crate in `Cargo.lock`.
 
+use std::process::Command;
+
 use anyhow::{Context as _, Result, ensure};
 use quorate_toolchain::process;
 use serde_json::Value;
@@ -39,6 +41,8 @@ pub(crate) fn check() -> Result<()> {
         file!(),
         problems.join("\n")
     );
+    // This fails if a crate lacks the text of its licence. No package could be built then.
+    process::read(&mut Command::new(workspace::root().join("packaging/notices")))?;
     Ok(())
 }
 

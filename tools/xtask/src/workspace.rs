@@ -23,5 +23,13 @@ pub(crate) fn quorate() -> PathBuf {
 
 /// Creates a command that runs cargo in the root of the workspace.
 pub(crate) fn cargo() -> Command {
-    process::cargo(&root())
+    let mut cargo = process::cargo(&root());
+    // `cargo run` sets these for this program. The build script of ring watches them, so cargo would compile
+    // half of the workspace again whenever it runs without xtask.
+    let is_of_xtask =
+        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_of_xtask)) {
+        cargo.env_remove(name);
+    }
+    cargo
 }
