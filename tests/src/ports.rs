@@ -9,8 +9,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use anyhow::{Context, Result};
 
 /// Below the range of outgoing connections on common systems.
-const FIRST: u16 = 12_000;
-const BLOCKS: u16 = 720;
+const FIRST: u16 = 20_000;
+const BLOCKS: u16 = 480;
 /// Size of a block: the reserved port, and five ports for each of five nodes.
 const BLOCK: u16 = 26;
 
@@ -53,7 +53,8 @@ impl Ports {
 #[must_use]
 pub fn free_ports() -> u16 {
     const SIZE: u16 = 64;
-    let mut blocks = (1..=60).map(|n| FIRST - n * SIZE);
+    // The lowest block is above the default ports of a node.
+    let mut blocks = (1..=180).map(|n| FIRST - n * SIZE);
     let block = blocks.find_map(|first| Some((first, reserve(first, SIZE)?)));
     let (first, reserved) = block.expect("there is a free block of ports");
     std::mem::forget(reserved);

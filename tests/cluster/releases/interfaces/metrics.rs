@@ -20,6 +20,7 @@ fn released_metrics_keep_their_names_types_and_labels() {
     }
     let (name, version, hash) = Default::default();
     metrics.set_module(&ModuleInfo { name, version, hash, state_version: 1 });
+    metrics.function("command", "any");
     show! {
         certificate_expires, disk_free, user_keys: [];
         http_requests: HttpOutcome { route: slug, status: 200 };

@@ -66,7 +66,9 @@ fn value_facts(item: &str, takes_value: bool) -> Vec<String> {
     let note = |name: &str| Some(item.split_once(&format!("[{name}: "))?.1.split_once(']')?.0);
     let mut facts = vec![format!("takes {} value", if takes_value { "a" } else { "no" })];
     facts.extend(note("env").and_then(|it| it.split('=').next()).map(|it| format!("env {it}")));
-    facts.extend(note("default").map(|value| format!("default {value}")));
+    // A default with spaces is a description, whose words are free to change.
+    let default = note("default").filter(|value| !value.contains(' '));
+    facts.extend(default.map(|value| format!("default {value}")));
     let values = note("possible values").into_iter().flat_map(|values| values.split(", "));
     facts.extend(values.map(|value| format!("value {value}")));
     facts
