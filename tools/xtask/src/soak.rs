@@ -8,7 +8,7 @@ mod lists;
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
-use std::sync::Mutex;
+use std::sync::{Mutex, RwLock};
 use std::thread::{self, available_parallelism};
 use std::time::{Duration, Instant};
 
@@ -105,6 +105,8 @@ pub(crate) fn run(arguments: &SoakArgs) -> Result<ExitCode> {
     let mut repeat_until = None;
     if arguments.all || arguments.ci {
         tests.sort_by_key(|test| lists::position(lists::LONGEST, &test.name).unwrap_or(usize::MAX));
+        // A test that runs alone would make all others wait for the longest one.
+        tests.sort_by_key(|test| lists::position(lists::ALONE, &test.name).is_some());
     } else {
         random.shuffle(&mut tests);
         repeat_until = Some(Instant::now() + Duration::from_secs(60 * arguments.minutes));
@@ -130,7 +132,8 @@ fn find_tests(seed: u32) -> Result<Vec<SoakTest>> {
 
 /// Fails if an entry of a list stands for no test. Otherwise a renamed test would leave CI unnoticed.
 fn check_lists(tests: &[SoakTest]) -> Result<()> {
-    let all_lists = [lists::CI, lists::LONGEST].into_iter().chain(lists::GROUPS.iter().copied());
+    let all_lists = [lists::CI, lists::LONGEST, lists::ALONE];
+    let all_lists = all_lists.into_iter().chain(lists::GROUPS.iter().copied());
     for entry in all_lists.flatten() {
         ensure!(
             tests.iter().any(|test| test.name.starts_with(entry)),
@@ -145,12 +148,22 @@ fn run_tests(queue: TestQueue, arguments: &SoakArgs) -> SoakSummary {
     let default_jobs = 2 * available_parallelism().map_or(1, usize::from);
     let queue = Mutex::new(queue);
     let summary = Mutex::new(SoakSummary::default());
+    let machine = RwLock::new(());
     let work = || {
         let mut next = queue.lock().expect("no thread panics").next(None);
         while let Some(test) = next {
-            let began = Instant::now();
-            let outcome = test.run(arguments.ci);
-            summary.lock().expect("no thread panics").add(&test.name, outcome, began.elapsed());
+            let run = || {
+                let began = Instant::now();
+                let outcome = test.run(arguments.ci);
+                summary.lock().expect("no thread panics").add(&test.name, outcome, began.elapsed());
+            };
+            if lists::position(lists::ALONE, &test.name).is_some() {
+                let _alone = machine.write().expect("no thread panics");
+                run();
+            } else {
+                let _shared = machine.read().expect("no thread panics");
+                run();
+            }
             next = queue.lock().expect("no thread panics").next(Some(&test));
         }
     };

@@ -57,6 +57,9 @@ pub(super) const GROUPS: &[&[&str]] = &[
     &["production::kubernetes::"],
 ];
 
+/// No other test runs beside these. They need all cores, or a node misses its heartbeats.
+pub(super) const ALONE: &[&str] = &["http::follower_serves_ten_thousand_streams"];
+
 /// Returns the position of the first entry that stands for the test `name`.
 pub(super) fn position(list: &[&str], name: &str) -> Option<usize> {
     list.iter().position(|entry| name.starts_with(entry))
