@@ -161,6 +161,11 @@ async fn follower_with_full_memtables_takes_no_entries_but_votes() {
     let value = "v".repeat(100_000);
     for key in 1..=60 {
         assert_eq!(client.call(key, set(&key.to_string(), &value)).await, done());
+        if key == 1 {
+            // Otherwise the follower gets all entries at once, before it has applied the first one.
+            wait_until("the leader reaches the follower", || log_end(slow) == log_end(leader))
+                .await;
+        }
     }
     let state = slow.group.state();
     wait_until("the memtables are full", || state.is_at_capacity()).await;
