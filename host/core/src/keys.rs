@@ -197,12 +197,24 @@ pub enum TimerEvent<'a> {
     SessionEnd(SessionId),
 }
 
+/// Prefix of the timer that converts rows and fills indexes. The name of the table follows.
+pub const BACKGROUND_TIMER: &[u8] = b"\0background\0";
+/// Prefix of the timer that compares the indexes of a table with its rows.
+const REPAIR_TIMER: &[u8] = b"\0repair\0";
+
 impl<'a> TimerEvent<'a> {
     pub fn name(self) -> Vec<u8> {
         match self {
             Self::Module(key) => concat(0, &[key]),
             Self::SessionEnd(session) => concat(1, &[&session.0]),
         }
+    }
+
+    /// Returns true for a timer with which a library works through a table (docs/internals/module-abi.md, "Background
+    /// work"). Commands go before such timers.
+    pub fn is_background(self) -> bool {
+        let prefixes = [BACKGROUND_TIMER, REPAIR_TIMER];
+        matches!(self, Self::Module(key) if prefixes.iter().any(|prefix| key.starts_with(prefix)))
     }
 
     pub fn from_name(name: &'a [u8]) -> Option<Self> {

@@ -14,6 +14,7 @@
 //! | 6 | commands of users; see [`USERS`] |
 //! | 7 | sequences of commands, and idempotency keys that are filed by the minute; see [`SEQUENCES`] |
 //! | | the list of clients; see [`ACCESS`] |
+//! | 8 | a migration can say that it has changed nothing; see [`EMPTY_MIGRATIONS`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -58,5 +59,9 @@ pub const SEATS: u32 = 7;
 /// - Responses are filed by the minute, and expire a minute after their lifetime. Earlier ones stay where they are.
 pub const SEQUENCES: u32 = 7;
 
+/// Level from which a migration can say that it has left the data as it is. The preparation then gets the description of
+/// the active module, as if both had the same state version.
+pub const EMPTY_MIGRATIONS: u32 = 8;
+
 /// Newest level that this release supports.
-pub const NEWEST: u32 = 7;
+pub const NEWEST: u32 = 8;

@@ -44,6 +44,9 @@ const UNDO_BYTES_MAX: usize = 4 << 20;
 /// Number of deferred events that one entry delivers.
 const EVENTS_MAX: usize = 1024;
 
+/// Response of a migration that leaves the data as it is.
+const UNCHANGED: &[u8] = b"unchanged";
+
 /// Keys of undo values, and the values.
 type UndoValues = Vec<(Vec<u8>, UndoValue)>;
 
@@ -130,6 +133,12 @@ impl EntryExecutor<'_> {
         }
         if self.level < levels::PREPARATION {
             return Ok(CompletedCall::unprepared(call.changes));
+        }
+        let is_empty = migration.number == 0
+            && call.changes.writes.is_empty()
+            && matches!(&call.response, Response::Success(response) if response == UNCHANGED);
+        if is_empty && self.level >= levels::EMPTY_MIGRATIONS {
+            migration.from = migration.next.manifest.state_version;
         }
         migration.direction = MigrationDirection::Prepare;
         migration.cursor.clear();

@@ -61,7 +61,7 @@ pub struct Migration {
     pub direction: MigrationDirection,
     /// Module that the migration leads to. `index` is that of the entry that began the migration.
     pub next: ActiveModule,
-    /// State version at the beginning.
+    /// State version at the beginning. After a migration that has changed nothing, that of the new module.
     pub from: u32,
     /// Data that the last step has left for the next one. In [`MigrationPhase::DeliveringEvents`], a
     /// [`SessionReplay`] or nothing.
