@@ -48,6 +48,8 @@ export class Refusal extends Error {
   static readonly WRONG_PLACE = 0xffff_0011;
   /** An operator's command does not fit the state of the messages between two partitions. */
   static readonly WRONG_PAIR_STATE = 0xffff_0012;
+  /** The new module needs the end of the background work on a table. A deployment waits for that by itself. */
+  static readonly WORK_PENDING = 0xffff_0013;
 
   readonly code: number;
 

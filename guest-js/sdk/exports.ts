@@ -8,15 +8,19 @@ import type { Module, SessionEnd } from "./module.ts";
 import { convertPayload } from "./payloads.ts";
 import { installPlace, partitioning } from "./place.ts";
 import { type Bytes, host } from "./runtime.ts";
-import { describeIndexes, prepare } from "./store/activation.ts";
+import type { StateVersions } from "./state-versions.ts";
+import { describeBackgroundWork, describeIndexes, prepare } from "./store/activation.ts";
 import { checkData } from "./store/check.ts";
-import { type Migration, runStep } from "./store/migration.ts";
+import { runStep } from "./store/migration.ts";
 import { startSchedules } from "./store/schedules.ts";
 import * as sessions from "./store/session-hooks.ts";
 import { describeTypes, rewriteValues, showKey } from "./store/stored.ts";
 import { fireTimer } from "./store/timers.ts";
 
 const SESSION_ENDS: SessionEnd[] = ["other", "expired", "closed-by-client", "closed-by-module", "too-slow"];
+
+/** The response of a migration that leaves the data as it is. */
+const UNCHANGED = "unchanged";
 
 const Tag = {
   command: 1,
@@ -32,6 +36,7 @@ const Tag = {
   describeTypes: 16,
   rewriteValues: 17,
   showKey: 18,
+  describeBackgroundWork: 19,
 } as const;
 
 /** Reads the fields of the input in order. */
@@ -107,7 +112,7 @@ function userCall(calls: Calls, UserContext: typeof ReadContext): QuorateHandler
 }
 
 /** Handles the calls of `quorate_apply` other than commands. Returns the response. */
-function event(module: Module, cx: Context, tag: number, input: Input): Bytes {
+function event(module: Module, versions: StateVersions, cx: Context, tag: number, input: Input): Bytes {
   const id = host.session() ?? "";
   const created = (capabilities: sessions.CapabilityList) =>
     synchronous(module.sessionCreated?.(cx, toUuid(id), sessions.byName(capabilities)));
@@ -137,28 +142,26 @@ function event(module: Module, cx: Context, tag: number, input: Input): Bytes {
     case Tag.sessionGone:
       return sessions.forget(cx, id);
     case Tag.describeTypes:
-      return describeTypes(module.dropped);
+      return describeTypes(versions.upgradesFrom[0] ?? versions.current, module.dropped);
     case Tag.rewriteValues:
       return rewriteValues(input.integer(4), input.rest());
     case Tag.showKey:
       return showKey(input.integer(4), input.rest());
+    case Tag.describeBackgroundWork:
+      return describeBackgroundWork();
     default:
       // Newer nodes may report other events.
       return "";
   }
 }
 
-function migration(cx: Context, direction: "from" | "to", migrations: Record<number, Migration> = {}) {
+function migration(cx: Context, direction: "up" | "down", known: StateVersions) {
   return hook((tag, input) => {
     const versions = { from: input.integer(4), to: input.integer(4) };
     const [number, cursor] = tag === Tag.migrationStep ? [input.integer(4), input.bytes()] : [0, ""];
-    const migrate = migrations[versions[direction]];
-    if (!migrate) {
-      throw new Refusal(
-        Refusal.NO_MIGRATION,
-        `no migration ${direction} state version ${versions[direction]}`,
-      );
-    }
+    if (direction === "up" && known.upgradesFrom.includes(versions.from)) return `\0${UNCHANGED}`;
+    const migrate =
+      direction === "up" ? known.migrationFrom(versions.from) : known.migrationDownTo(versions.to);
     const next = runStep(
       cx,
       migrate,
@@ -169,10 +172,15 @@ function migration(cx: Context, direction: "from" | "to", migrations: Record<num
   });
 }
 
-export function exportsOf(module: Module, commands: Calls, queries: Calls): QuorateRegistration["exports"] {
+export function exportsOf(
+  module: Module,
+  versions: StateVersions,
+  commands: Calls,
+  queries: Calls,
+): QuorateRegistration["exports"] {
   const cx = Object.freeze(new Context());
   const readContext = Object.freeze(new ReadContext());
-  const otherEvent = hook((tag, input) => `\0${event(module, cx, tag, input)}`);
+  const otherEvent = hook((tag, input) => `\0${event(module, versions, cx, tag, input)}`);
   const conversion = (direction: "from-json" | "to-json") => (kind: number) => {
     try {
       return `\0${convertPayload(kind, direction, commands, queries)}`;
@@ -194,8 +202,8 @@ export function exportsOf(module: Module, commands: Calls, queries: Calls): Quor
       startSchedules();
       return "\0";
     }),
-    quorate_migrate: migration(cx, "from", module.migrateFrom),
-    quorate_migrate_down: migration(cx, "to", module.migrateDownTo),
+    quorate_migrate: migration(cx, "up", versions),
+    quorate_migrate_down: migration(cx, "down", versions),
     quorate_check_data: hook((tag, input) => `\0${checkData(input.rest(), tag === Tag.checkData)}`),
     quorate_payload_from_json: conversion("from-json"),
     quorate_payload_to_json: conversion("to-json"),

@@ -24,10 +24,13 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
   relay?: string;
   /** The version of the stored data, 1 by default. Increase it if an older module could not read the data. */
   stateVersion?: number;
-  /** Converts the data of each of these state versions to the present one. */
-  migrateFrom?: Record<number, Migration>;
-  /** Converts the present data back to each of these state versions, for a rollback. */
-  migrateDownTo?: Record<number, Migration>;
+  /**
+   * Converts the data of each of these state versions to the present one, while commands wait. Only one migration
+   * runs. If it includes the work of later ones, `to` says how far it goes.
+   */
+  migrateFrom?: Record<number, Migration | { to: number; migrate: Migration }>;
+  /** Converts the present data back to each of these state versions, for a rollback. `from` is like `to` above. */
+  migrateDownTo?: Record<number, Migration | { from: number; migrate: Migration }>;
   /** Collections, timers and fields of another version whose data this module gives up: `"cards.remark"`. */
   dropped?: string[];
   /** Runs when a cluster installs the module, but not at an upgrade. */

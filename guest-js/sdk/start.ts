@@ -10,6 +10,7 @@ import { partitioning } from "./place.ts";
 import { phase, registry } from "./registry.ts";
 import { host } from "./runtime.ts";
 import { schemaOf } from "./schema.ts";
+import { StateVersions } from "./state-versions.ts";
 import { VERSION } from "./version.ts";
 
 export function start(module: Module, { name, version }: { name: string; version: string }): void {
@@ -22,22 +23,21 @@ export function start(module: Module, { name, version }: { name: string; version
   const hasKeys = [...commands.functions.values(), ...queries.functions.values()].some(({ key }) => key);
   partitioning.isUsed = hasKeys || handlers.size > 0 || registry.outboxes.length > 0;
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
-  const stateVersion = module.stateVersion ?? 1;
-  const versions = (migrations = {}) => Object.keys(migrations).map(Number);
+  const versions = new StateVersions(module);
   phase.current = "running";
   host.register({
     manifest: {
       name,
       version,
       abi: 1,
-      "state-version": stateVersion,
-      "migrates-from": versions(module.migrateFrom),
-      "migrates-down-to": versions(module.migrateDownTo),
+      "state-version": versions.current,
+      "migrates-from": versions.migratesFrom,
+      "migrates-down-to": versions.migratesDownTo,
       codec: "json",
       sdk: VERSION,
     },
     schema: schemaOf(commands, queries, handlers),
-    exports: exportsOf(module, commands, queries),
+    exports: exportsOf(module, versions, commands, queries),
   });
 }
 

@@ -6,6 +6,7 @@ import { simulate } from "quorate/test";
 import shop1 from "./modules/shop-1.ts";
 import shop2, { mails } from "./modules/shop-2.ts";
 import shop3 from "./modules/shop-3.ts";
+import shop4 from "./modules/shop-4.ts";
 import unmigrated from "./modules/shop-unmigrated.ts";
 
 const [FIRST, SECOND, THIRD] = [{ module: "shop-1" }, { module: "shop-2" }, { module: "shop-3" }];
@@ -85,4 +86,15 @@ test("new jobs learn the existing sessions, and the end of those that they misse
     (await sim.query.mails()).map((job) => [job.state, job.attemptsLeft]),
     [["waiting", 2]],
   );
+});
+
+test("a migration that would skip another one is refused, unless it goes all the way", async () => {
+  const sim = await start(1);
+  const skipping = sim.upgrade(shop4, { module: "shop-4" });
+  await assert.rejects(
+    skipping,
+    /the migration from 1 would skip the one from 2: deploy state version 2 first/,
+  );
+  const second = await sim.upgrade(shop3, THIRD);
+  await second.upgrade(shop4, { module: "shop-4" });
 });

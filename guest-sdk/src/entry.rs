@@ -176,7 +176,10 @@ fn operation<M: Module>(
         (Export::Apply, Call::ShowKey { position, key }, _) => {
             return Ok(Returned::Response(stored::show_key::<M>(position, key)));
         }
-        (Export::Prepare, Call::Describe, _) => return Ok(activation::describe::<M>()),
+        (Export::Apply, Call::DescribeBackgroundWork, _) => {
+            return activation::describe_background_work::<M>(cx.store());
+        }
+        (Export::Prepare, Call::Describe, _) => return activation::describe::<M>(cx.store()),
         (Export::Prepare, Call::Prepare { description, cursor }, _) => {
             return activation::prepare(cx, description, cursor);
         }
@@ -189,10 +192,10 @@ fn operation<M: Module>(
             M::COLLECTIONS.iter().for_each(|collection| collection.start(cx));
         }
         (Export::Migrate, Call::Migrate(step), _) => {
-            return migration::migration_step(cx, step, M::migrate_step).map(Returned::from);
+            return migration::migrate(cx, step);
         }
         (Export::MigrateDown, Call::Migrate(step), _) => {
-            return migration::migration_step(cx, step, M::migrate_down_step).map(Returned::from);
+            return migration::migrate_down(cx, step);
         }
         (Export::CheckData, Call::CheckData { start, is_prepared }, _) => {
             return check::check_data::<M>(cx.store(), start, is_prepared).map(Returned::Response);

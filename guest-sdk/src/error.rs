@@ -67,6 +67,8 @@ impl Error {
     pub const WRONG_PLACE: u32 = 0xffff_0011;
     /// An operator's command does not fit the state of the messages between two partitions.
     pub const WRONG_PAIR_STATE: u32 = 0xffff_0012;
+    /// The new module needs the end of the background work on a table. A deployment waits for that by itself.
+    pub const WORK_PENDING: u32 = 0xffff_0013;
 
     /// Creates an error. The client receives `message` as UTF-8.
     ///

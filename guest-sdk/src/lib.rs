@@ -78,6 +78,7 @@ mod random;
 #[cfg(feature = "schema")]
 mod schema;
 mod session;
+mod state_versions;
 mod store;
 mod types;
 mod user;
@@ -105,9 +106,10 @@ pub use rust_decimal::{self, Decimal};
 pub use schemars::JsonSchema;
 pub use session::{Capabilities, SessionEnd, SessionId, Timestamp};
 pub use store::{
-    Collection, Collections, EncodeKey, FailedJob, HasPrefix, Index, Item, Job, JobState,
-    JobTotals, Jobs, Key, Map, Outbox, Page, Piece, Range, Rows, Sequence, SessionMap, Sessions,
-    Set, SetRange, Store, StoreMut, Table, TableIndex, Timers, Topics, TypedJobs,
+    AnyUpgrade, Collection, Collections, EncodeKey, FailedJob, HasPrefix, Index, Item, Job,
+    JobState, JobTotals, Jobs, Key, Map, Outbox, Page, Piece, Range, Rows, Sequence, SessionMap,
+    Sessions, Set, SetRange, Store, StoreMut, Table, TableIndex, Timers, Topics, TypedJobs,
+    Upgrade,
 };
 #[cfg(feature = "bytes")]
 pub use types::bytes::Bytes;
@@ -141,7 +143,7 @@ pub use work::{JobAttempt, JobError};
 /// | `#[message(from = "orders", key = account)]` | optionally `&`[`Peer`], and a message of an [`Outbox`]. Repeat `from` for each sender. `key` is a field of the message |
 /// | `#[refused(OUTBOX)]` | a message of this [`Outbox`], and the [`Error`] with which its receiver has refused it |
 /// | `#[init]`, `#[session_created]`, `#[session_expired]`, `#[request_acknowledged]` | as in [`Module`] |
-/// | `#[migrate(from = 1)]`, `#[migrate_down(to = 1)]` | a [`MigrationStep`]. The result is `()` or a [`MigrationProgress`] |
+/// | `#[migrate(from = 1)]`, `#[migrate_down(to = 1)]` | a [`MigrationStep`]. The result is `()` or a [`MigrationProgress`]. A migration that includes later ones names both `from` and `to` |
 ///
 /// Payloads are JSON. Clients call `fn open_account(cx, owner: String)` with `{"open-account":{"owner":"ann"}}`, and
 /// receive the JSON of its result. Options of `#[command(..)]` and `#[query(..)]` change this:
@@ -199,7 +201,7 @@ pub use quorate_guest_macros::ModuleError;
 
 /// Everything that most modules need: `use quorate_guest::prelude::*`.
 pub mod prelude {
-    // `User` and `Sender` are not here: many modules import types of their own with these names by a `*`.
+    // `User`, `Sender` and `Upgrade` are not here: many modules import types of their own with these names by a `*`.
 
     // `#[derive(JsonSchema)]` needs the name `schemars`.
     pub use schemars::{self, JsonSchema};
@@ -247,6 +249,8 @@ pub mod __private {
     pub use crate::messages::relay;
     pub use crate::messages::{MessageHandler, MessageType, Messaging, RefusalHandler, protocol};
     pub use crate::place::{PARTITIONS_MAX, PLACE_KEY, placed_argument};
+    pub use crate::state_versions::refuse_jump;
+    pub use crate::store::row_versions::RowVersions;
     pub use crate::store::schedules::{Cron, Schedule};
     pub use crate::store::typed_jobs::DoneJob;
     pub use crate::work::{JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON};

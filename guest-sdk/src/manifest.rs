@@ -1,16 +1,17 @@
 //! The manifest, which the compiler writes into a section of the module.
 
+use std::ops::Range;
+
 use crate::codec::CodecName;
 use crate::module::Module;
+use crate::state_versions::StateVersions;
 
 /// Content of the manifest. The JSON is built in a `const`, so the module contains only its bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Manifest {
     name: &'static str,
     version: &'static str,
-    state_version: u32,
-    migrates_from: &'static [u32],
-    migrates_down_to: &'static [u32],
+    state: StateVersions,
     codec: &'static str,
 }
 
@@ -22,14 +23,8 @@ impl Manifest {
     pub const fn of<M: Module>(name: &'static str, version: &'static str) -> Self {
         assert!(is_name(name.as_bytes()), "a module name has 1 to 64 characters of a-z, 0-9 and -");
         assert!(M::STATE_VERSION > 0, "state versions start at 1");
-        Self {
-            name,
-            version,
-            state_version: M::STATE_VERSION,
-            migrates_from: M::MIGRATES_FROM,
-            migrates_down_to: M::MIGRATES_DOWN_TO,
-            codec: <M::Codec as CodecName>::NAME,
-        }
+        let codec = <M::Codec as CodecName>::NAME;
+        Self { name, version, state: StateVersions::of::<M>(), codec }
     }
 
     /// Length of the JSON in bytes.
@@ -51,11 +46,11 @@ impl Manifest {
             .text("\",\"version\":\"")
             .text(self.version)
             .text("\",\"abi\":1,\"state-version\":")
-            .number(self.state_version)
+            .number(self.state.current)
             .text(",\"migrates-from\":")
-            .list(self.migrates_from)
+            .list(self.state.migrates_from, self.state.upgrades_from())
             .text(",\"migrates-down-to\":")
-            .list(self.migrates_down_to)
+            .list(self.state.migrates_down_to, self.state.goes_back_to())
             .text(",\"codec\":\"")
             .text(self.codec)
             .text("\",\"sdk\":\"")
@@ -110,14 +105,17 @@ impl<const N: usize> Writer<N> {
         writer.byte(b'0' + (number % 10) as u8)
     }
 
-    const fn list(mut self, numbers: &[u32]) -> Self {
+    const fn list(mut self, numbers: &[u32], further: Range<u32>) -> Self {
         self = self.byte(b'[');
         let mut at = 0;
-        while at < numbers.len() {
+        while at < numbers.len() + (further.end - further.start) as usize {
             if at > 0 {
                 self = self.byte(b',');
             }
-            self = self.number(numbers[at]);
+            self = self.number(match at.checked_sub(numbers.len()) {
+                None => numbers[at],
+                Some(offset) => further.start + offset as u32,
+            });
             at += 1;
         }
         self.byte(b']')
@@ -133,9 +131,12 @@ mod tests {
         const MANIFEST: Manifest = Manifest {
             name: "kv",
             version: "0.1.0-rc.1",
-            state_version: 4_294_967_295,
-            migrates_from: &[1, 20],
-            migrates_down_to: &[],
+            state: StateVersions {
+                current: 4_294_967_295,
+                migrates_from: &[1, 20],
+                migrates_down_to: &[],
+                tables: &[],
+            },
             codec: "raw",
         };
         const JSON: [u8; MANIFEST.json_bytes()] = MANIFEST.to_json();

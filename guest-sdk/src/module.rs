@@ -10,6 +10,7 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::session::{Capabilities, SessionEnd, SessionId, Timestamp};
+use crate::store::row_versions::RowVersions;
 use crate::store::typed_jobs::DoneJob;
 use crate::store::{Collections, FailedJob, atomic};
 
@@ -72,6 +73,9 @@ pub trait Module: Sized + 'static {
     /// The tables of [`#[module]`](macro@crate::module).
     #[doc(hidden)]
     const __DEFINITION: Option<crate::functions::Definition> = None;
+    /// The versions of the rows in each collection of [`#[module]`](macro@crate::module).
+    #[doc(hidden)]
+    const __ROW_VERSIONS: &'static [RowVersions] = &[];
     /// The tables of keys, messages and outboxes, if the module has any.
     #[doc(hidden)]
     const __MESSAGING: Option<crate::messages::Messaging<Self>> = None;

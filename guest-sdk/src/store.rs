@@ -10,6 +10,7 @@ mod budget;
 pub(crate) mod check;
 mod collection;
 mod cursor;
+mod duplicates;
 mod item;
 mod job;
 mod job_records;
@@ -22,6 +23,7 @@ pub(crate) mod migration;
 mod outbox;
 mod page;
 mod range;
+pub(crate) mod row_versions;
 pub(crate) mod schedules;
 mod sequence;
 pub(crate) mod session_hooks;
@@ -31,7 +33,9 @@ mod set;
 pub(crate) mod stored;
 pub(crate) mod stored_type;
 mod table;
+mod table_background;
 mod table_index;
+mod table_record;
 mod table_repair;
 mod timers;
 mod topics;
@@ -47,6 +51,7 @@ pub use map::Map;
 pub use outbox::Outbox;
 pub use page::Page;
 pub use range::{Range, SetRange};
+pub use row_versions::{AnyUpgrade, Upgrade};
 pub use sequence::Sequence;
 pub use session_map::SessionMap;
 pub use sessions::Sessions;
@@ -80,6 +85,18 @@ mod sealed {
 /// Implements `Sealed` for the handle of a collection, and a `Debug` that shows only its name.
 macro_rules! handle {
     ($type:ident $(<$($parameter:ident),+>)?, |$this:ident| $name:expr) => {
+        handle!($type $(<$($parameter),+>)?, |$this| $name, |_this| $crate::store::row_versions::RowVersions::PLAIN);
+    };
+    ($type:ident $(<$($parameter:ident),+>)?, |$this:ident| $name:expr, |$owner:ident| $versions:expr) => {
+        impl $(<$($parameter),+>)? $type $(<$($parameter),+>)? {
+            /// `#[module]` calls this at compile time for each of its collections.
+            #[doc(hidden)]
+            pub const fn __row_versions(&self) -> $crate::store::row_versions::RowVersions {
+                let $owner = self;
+                $versions
+            }
+        }
+
         impl $(<$($parameter),+>)? $crate::store::sealed::Sealed for $type $(<$($parameter),+>)? {}
 
         impl $(<$($parameter),+>)? std::fmt::Debug for $type $(<$($parameter),+>)? {

@@ -67,6 +67,7 @@ pub(crate) enum Call<'a> {
         position: u32,
         key: &'a [u8],
     },
+    DescribeBackgroundWork,
     /// A call that only newer hosts make.
     Unknown,
 }
@@ -177,6 +178,7 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
             values: std::iter::from_fn(|| reader.bytes()).collect(),
         },
         18 => Call::ShowKey { position: reader.u32()?, key: reader.rest() },
+        19 => Call::DescribeBackgroundWork,
         _ => Call::Unknown,
     };
     Some((header, call))

@@ -8,6 +8,8 @@ import { past } from "./store.ts";
 const ENTRY_BYTES = 256;
 /** For a step of a migration or preparation: at most 1,024 entries. */
 export const STEP_BYTES = 256 << 10;
+/** For a step while commands run, which they must hardly notice: at most 256 entries. */
+export const BACKGROUND_BYTES = 64 << 10;
 
 /** The work that an operation may still do. A module cannot read its fuel, so this counts decoded bytes. */
 export class Budget {
@@ -20,6 +22,10 @@ export class Budget {
   /** Counts an entry of this size. */
   spend(bytes: number): void {
     this.bytes -= ENTRY_BYTES + bytes;
+  }
+
+  spendExactly(bytes: number): void {
+    this.bytes -= bytes;
   }
 
   get isSpent(): boolean {

@@ -5,8 +5,10 @@ import { isLibraryKey } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES } from "./budget.ts";
+import { NOTES } from "./duplicates.ts";
 import { after } from "./store.ts";
 import { rowText } from "./stored.ts";
+import { RECORDS } from "./table-record.ts";
 
 const ENTRIES_MAX = 1000;
 /** The name of an unknown collection is cut to this length. */
@@ -29,7 +31,8 @@ export function checkData(start: Bytes, isPrepared: boolean): Bytes {
     const owner = name === key ? undefined : owners.get(name);
     next = after(key);
     budget.spend(value.length);
-    if (!owner && !isLibraryKey(key)) unknown.add(name.slice(0, NAME_BYTES_MAX));
+    const isOwn = () => isLibraryKey(key) || key.startsWith(RECORDS) || key.startsWith(NOTES);
+    if (!owner && !isOwn()) unknown.add(name.slice(0, NAME_BYTES_MAX));
     // The preparation replaces the entries of an index that do not fit.
     if (!owner || (!isPrepared && name !== owner.name)) continue;
     const refusal = refusalOf(() => owner.checkEntry(key, value));

@@ -25,23 +25,39 @@ export interface FiredTimer {
   payload: Bytes;
 }
 
+export interface IndexDescription {
+  readonly name: string;
+  readonly isUnique: boolean;
+}
+
+/** The indexes of the replaced module. It has none if a migration has changed the data. */
+export interface PreviousIndexes {
+  /** Returns true if that module has kept this index up to date. */
+  kept(table: string, index: IndexDescription): boolean;
+  /** Returns true if it has this index staged, and has not completed it. */
+  isFilling(index: IndexDescription): boolean;
+}
+
 /** A collection as the library sees it, at deployments, timers and sessions. */
 export interface Collection {
   readonly name: string;
-  readonly indexes: readonly { name: string; isUnique: boolean }[];
+  readonly indexes: readonly IndexDescription[];
   /** The prefix of the stored keys that continue with a session, if the collection follows sessions. */
   readonly sessionsPrefix?: Bytes;
   /** Decodes a stored entry of the collection or of its indexes. */
   checkEntry(key: Bytes, value: Bytes): void;
   /** Throws if a stored entry shows that an index does not match the rows. */
   checkIndexes?(key: Bytes, value: Bytes, budget: Budget): void;
-  /**
-   * Repairs the data of another version, from the stored key `from` on. Returns the key at which to continue.
-   * `wasKept` is true if that version had the same state version, and all indexes of the collection.
-   */
-  prepare?(wasKept: boolean, from: Bytes, budget: Budget): Bytes | undefined;
+  /** Describes the indexes for the next version of the module. */
+  describeIndexes?(): { kept: IndexDescription[]; filling: IndexDescription[] };
+  /** Repairs the data of another version, from the stored key `from` on. Returns the key at which to continue. */
+  prepare?(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined;
   /** Runs when all collections are prepared. May have effects. */
-  activate?(wasKept: boolean): void;
+  activate?(previous: PreviousIndexes): void;
+  /** Returns a report for operators, if the collection has one. */
+  backgroundWork?(): object | undefined;
+  /** In a migration: converts the rows back to the state version `target`, if the upgrades can. */
+  undoUpgrades?(target: number): void;
   /** Adds a session. Returns false if the collection has it already, or does not need it. */
   begin?(cx: Context, session: Bytes, capabilities: CapabilityList): boolean;
   /** Removes the entries of an ended session. Returns false if it has more. */

@@ -40,10 +40,14 @@ export abstract class Keyed<K> {
   }
 
   /** Calls `each` for the stored entries with this prefix, in the steps of a migration. */
-  protected convert(prefix: Bytes, each: (key: Bytes, value: Bytes, budget: Budget) => void): void {
+  protected convert(
+    prefix: Bytes,
+    each: (key: Bytes, value: Bytes, budget: Budget) => void,
+    then: Pass[] = [],
+  ): void {
     const pass: Pass = (from, budget) =>
       visit(prefix, from, budget, (key, value) => each(key, value, budget));
-    convert(this.name, [pass, ...this.passesAfterConversion()]);
+    convert(this.name, [pass, ...then, ...this.passesAfterConversion()]);
   }
 
   protected passesAfterConversion(): Pass[] {

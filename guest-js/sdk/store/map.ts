@@ -2,15 +2,19 @@
 
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
-import { host } from "../runtime.ts";
+import { type Bytes, host } from "../runtime.ts";
 import { BAD } from "../types/mismatch.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
+import type { Budget } from "./budget.ts";
 import { declareCollection, type Values, valuesOf } from "./collection.ts";
 import { Keyed } from "./keyed.ts";
+import { forgetVersions } from "./migration.ts";
 import { changedFields, type Patch } from "./patch.ts";
 import { type Bounds, Range } from "./range.ts";
+import { withoutVersion } from "./row-versions.ts";
 import { put, remove } from "./store.ts";
 import { declareStored } from "./stored.ts";
+import { isConverting, readRecord, stillConverting } from "./table-record.ts";
 
 const { getAs, toJsonAs, toKeyAs } = host;
 
@@ -83,13 +87,17 @@ export class StoredMap<K, V> extends Keyed<K> {
    */
   migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W, key: K) => V): void {
     const oldValues = valuesOf(this.name, old);
-    this.convert(this.storedKeys.prefix, (key, value, budget) => {
+    const record = readRecord(this.name);
+    // One function cannot convert rows of two types.
+    if (record && isConverting(record)) throw stillConverting(this.name);
+    const convertValue = (key: Bytes, value: Bytes, budget: Budget) => {
       const bytes = this.storedValues.encode(
-        synchronous(toNew(oldValues.decode(value), this.storedKeys.decode(key))),
+        synchronous(toNew(oldValues.decode(withoutVersion(value)), this.storedKeys.decode(key))),
       );
       budget.spend(bytes.length);
       put(key, bytes);
-    });
+    };
+    this.convert(this.storedKeys.prefix, convertValue, [forgetVersions(this.name)]);
   }
 
   /** In a migration: calls `each` for all entries, which may change any collection. The rules of `migrate` apply. */

@@ -11,6 +11,7 @@ import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES, visit } from "./budget.ts";
 import { prefixOf } from "./collection.ts";
 import { checkKey, effectCount, put, remove, writeCount } from "./store.ts";
+import { deleteRecord } from "./table-record.ts";
 
 export interface MigrationStep {
   readonly from: number;
@@ -74,6 +75,14 @@ export function convert(name: string, passes: Pass[]): void {
   if (state.stop) throw state.stop.error;
 }
 
+/** Returns a pass after which nothing is known about the versions of a collection's rows. */
+export function forgetVersions(name: string): Pass {
+  return () => {
+    deleteRecord(name);
+    return undefined;
+  };
+}
+
 /** Moves all entries of the collection `oldName` to the collection `name`, and then runs the passes `then`. */
 export function rename(oldName: string, name: string, then: Pass[] = []): void {
   const [old, prefix] = [prefixOf(oldName), prefixOf(name)];
@@ -86,12 +95,12 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
     put(moved, value);
     remove(key);
   };
-  convert(name, [(from, budget) => visit(old, from, budget, move), ...then]);
+  convert(name, [(from, budget) => visit(old, from, budget, move), forgetVersions(oldName), ...then]);
 }
 
 /** In a migration: deletes all entries of a collection or index of another version. The rules of `migrate` apply. */
 export function deleteCollection(_cx: Context, name: string): void {
-  convert(name, [(from, budget) => visit(prefixOf(name), from, budget, remove)]);
+  convert(name, [(from, budget) => visit(prefixOf(name), from, budget, remove), forgetVersions(name)]);
 }
 
 /** Returns true if the conversion is finished. Mistakes fail with small data too, so that tests show them. */

@@ -7,6 +7,7 @@ import { phase, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import type { AnyType, KeyType } from "../types/type.ts";
 import { type Keys, keysOf, valuesOf } from "./collection.ts";
+import type { RowVersions } from "./row-versions.ts";
 import { keyFields, storedType } from "./stored-type.ts";
 
 /** The types of a collection, an index, or a kind of timers. */
@@ -17,6 +18,8 @@ export interface Stored {
   rows?: number[];
   key: KeyType<unknown>;
   value?: AnyType;
+  /** Only for a table whose rows have a later version than 1. */
+  versions?: RowVersions<unknown>;
 }
 
 const UNREADABLE = "\xff\xff\xff\xff";
@@ -26,22 +29,37 @@ export function declareStored(stored: Stored): void {
   if (phase.current === "loading") registry.stored.push(stored);
 }
 
-export function describeTypes(dropped: readonly string[] = []): Bytes {
-  const collections = registry.stored.map(({ name, kind, rows = [], value }) => ({
+export function declareVersions(table: string, versions: RowVersions<unknown>): void {
+  const stored = registry.stored.findLast(({ name, kind }) => name === table && kind === "map");
+  if (stored && phase.current === "loading") stored.versions = versions;
+}
+
+/** `upgradesFrom` is the oldest state version that differs from the current one only by upgrades. */
+export function describeTypes(upgradesFrom: number, dropped: readonly string[] = []): Bytes {
+  const collections = registry.stored.map(({ name, kind, rows = [], value, versions }) => ({
     name,
     kind,
     rows,
     codec: value ? "json" : "raw",
     value: value ? storedType(value) : "bytes",
+    version: versions?.newest,
+    upgrades: versions?.upgrades.map(({ version, oldType }) => ({ version, old: storedType(oldType) })),
   }));
-  const description = { language: "typescript", collections, dropped, "lists-timers": true };
+  const description = {
+    language: "typescript",
+    collections,
+    dropped,
+    "lists-timers": true,
+    "refuses-jumps": true,
+    "upgrades-from": upgradesFrom,
+  };
   return host.toUtf8(JSON.stringify(description));
 }
 
 /** Decodes each value, and encodes it again. */
 export function rewriteValues(position: number, input: Bytes): Bytes {
-  const { name, value: type } = registry.stored[position] as Stored;
-  const values = type && valuesOf(name, type);
+  const { name, value: type, versions } = registry.stored[position] as Stored;
+  const values = versions ?? (type && valuesOf(name, type));
   const response = [];
   for (let at = 0; at < input.length; ) {
     const end = at + 4 + Number(host.fromLittleEndian(input, at, 4));

@@ -8,6 +8,7 @@ import type { Shape } from "../types/shape.ts";
 import type { KeyType } from "../types/type.ts";
 import { type Keys, keysOf, type Values } from "./collection.ts";
 import { type Entry, firstKey, KEYS_ONLY } from "./cursor.ts";
+import { noteKey } from "./duplicates.ts";
 import { type Bounds, Range, type Span, spanOf } from "./range.ts";
 
 const { callPure, toKeyAs } = host;
@@ -17,6 +18,7 @@ export class StoredIndex<F, K, V> {
   readonly name: string;
   readonly prefix: Bytes;
   readonly isUnique: boolean;
+  readonly isStaged: boolean;
   readonly fields: Keys<F>;
   private readonly shape: Shape;
   private readonly field: (row: V) => F | null | undefined;
@@ -27,13 +29,14 @@ export class StoredIndex<F, K, V> {
     name: string,
     type: KeyType<F>,
     field: StoredIndex<F, K, V>["field"],
-    isUnique: boolean,
+    { isUnique, isStaged }: { isUnique: boolean; isStaged: boolean },
     rowKeys: Keys<K>,
   ) {
     this.name = name;
     this.fields = keysOf(name, type);
     this.prefix = this.fields.prefix;
     this.isUnique = isUnique;
+    this.isStaged = isStaged;
     this.shape = type.shape;
     this.field = field;
     this.impurity = `the function of the index ${name} may use only its row: no time, random numbers or other data`;
@@ -57,10 +60,20 @@ export class StoredIndex<F, K, V> {
       : this.rowKeys.prefix + entry.slice(reader.at);
   }
 
-  /** Throws if the index is unique, and another row has the same field. */
+  /** Returns the key of the note on duplicates, if the index is unique, but accepts them for now. */
+  noteKeyOf(entry: Bytes, rowKey: Bytes): Bytes | undefined {
+    return this.isUnique && this.isStaged ? noteKey(this.fieldOf(entry, rowKey)) : undefined;
+  }
+
+  /** Returns an entry without the key of its row. */
+  private fieldOf(entry: Bytes, rowKey: Bytes): Bytes {
+    return entry.slice(0, entry.length - rowKey.length + this.rowKeys.prefix.length);
+  }
+
+  /** Throws if the index refuses duplicates, and another row has the same field. */
   checkUnique(entry: Bytes, rowKey: Bytes): void {
-    if (!this.isUnique) return;
-    const found = firstKey(entry.slice(0, entry.length - rowKey.length + this.rowKeys.prefix.length));
+    if (!this.isUnique || this.noteKeyOf(entry, rowKey) !== undefined) return;
+    const found = firstKey(this.fieldOf(entry, rowKey));
     if (found !== undefined && found !== entry) {
       throw new Refusal(Refusal.NOT_UNIQUE, `another entry has the same field in ${this.name}`);
     }

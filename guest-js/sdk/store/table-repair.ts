@@ -1,35 +1,57 @@
-// Makes the indexes of a table match its rows, when the module replaces another version.
+// Makes the indexes of a table match its rows, when the module replaces another version. Staged indexes are left to
+// `table-background.ts`.
 
 import type { Context } from "../context.ts";
 import { malformedState, Refusal, refusalOf } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
-import { Budget, STEP_BYTES, visit } from "./budget.ts";
-import { type Collection, checkEmpty, type FiredTimer, type Keys, type Values } from "./collection.ts";
+import { BACKGROUND_BYTES, Budget, visit } from "./budget.ts";
+import {
+  type Collection,
+  checkEmpty,
+  type FiredTimer,
+  type Keys,
+  type PreviousIndexes,
+  type Values,
+} from "./collection.ts";
 import { cursor, DESCENDING } from "./cursor.ts";
+import { deleteNotes, firstDuplicates, hasNotes, updateNote } from "./duplicates.ts";
+import { convert, forgetVersions, type Pass } from "./migration.ts";
+import type { RowVersions } from "./row-versions.ts";
 import { checkKey, KEY_BYTES_MAX, past, put, remove, setTimer } from "./store.ts";
 import { keyText } from "./stored.ts";
+import { TableBackground } from "./table-background.ts";
 import type { StoredIndex } from "./table-index.ts";
+import { readRecord } from "./table-record.ts";
 
 /** A table is large if its rows exceed this budget: 4,096 rows or 1 MiB at most. */
 const SMALL_TABLE_BYTES = 1 << 20;
 /** The sample from each end of a large table, and of each index: at most 128 entries. */
 const SAMPLE_BYTES = 32 << 10;
-/** The time that commands have for themselves between two timers that compare a large table. */
+/** The least time that commands have for themselves between two timers that compare a large table. */
 const PAUSE_MICROS = 10_000;
 
 export class TableRepair<K, V> implements Collection {
   readonly name: string;
   readonly indexes: StoredIndex<unknown, K, V>[];
+  readonly background: TableBackground<K, V>;
   private readonly keys: Keys<K>;
   private readonly values: Values<V>;
+  private readonly versions: RowVersions<V>;
   /** The payload of this timer is the next stored key. */
   private readonly timerKey: Bytes;
 
-  constructor(keys: Keys<K>, values: Values<V>, indexes: StoredIndex<unknown, K, V>[]) {
+  constructor(
+    keys: Keys<K>,
+    values: Values<V>,
+    versions: RowVersions<V>,
+    indexes: StoredIndex<unknown, K, V>[],
+  ) {
     this.name = keys.name;
     this.indexes = indexes;
     this.keys = keys;
     this.values = values;
+    this.versions = versions;
+    this.background = new TableBackground(keys, versions, this);
     this.timerKey = `\0repair\0${keys.name}`;
   }
 
@@ -40,6 +62,8 @@ export class TableRepair<K, V> implements Collection {
       this.values.decode(value);
       return;
     }
+    // The background work removes the entries that do not fit.
+    if (index.isStaged) return;
     const rowKey = index.rowKeyOf(key);
     if (rowKey === undefined) throw malformedState(index.name, "a key of another type");
     this.keys.decode(rowKey);
@@ -53,26 +77,87 @@ export class TableRepair<K, V> implements Collection {
     throw new Refusal(Refusal.MALFORMED_STATE, `the index ${index.name} does not match its table: ${advice}`);
   }
 
+  /** A staged index counts as kept once it is complete, and has no duplicates. */
+  describeIndexes() {
+    const unfinished = readRecord(this.name)?.filling ?? [];
+    const filling = this.indexes.filter(({ name, isStaged }) => isStaged && unfinished.includes(name));
+    const complete = this.indexes.filter((index) => !filling.includes(index));
+    const kept = complete.filter(
+      ({ isStaged, isUnique, prefix }) => !(isStaged && isUnique && hasNotes(prefix)),
+    );
+    return { kept, filling };
+  }
+
+  backgroundWork(): object | undefined {
+    return this.background.describe();
+  }
+
+  undoUpgrades(target: number): void {
+    if (!this.versions.goesBackTo(target)) return;
+    const undo: Pass = (from, budget) =>
+      visit(this.keys.prefix, from, budget, (key, value) => {
+        const undone = this.versions.undone(value, target);
+        if (undone === undefined) return;
+        budget.spend(undone.length);
+        put(key, undone);
+      });
+    convert(this.name, [undo, forgetVersions(this.name)]);
+  }
+
   /**
    * Only a changed function can make an index wrong that the previous version has kept, and only a comparison
    * of all rows can tell. Commands must not wait for that at each deployment. So for a large table with
    * matching samples, a timer compares the rows afterwards.
    */
-  prepare(wasKept: boolean, from: Bytes, budget: Budget): Bytes | undefined {
-    return wasKept && from === "" && this.isLarge() && this.samplesMatch()
-      ? undefined
-      : this.run(from, budget);
+  prepare(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined {
+    if (from === "") {
+      this.background.checkRowVersions();
+      this.checkStaging(previous);
+      if (this.wasKept(previous) && this.isLarge() && this.samplesMatch()) return undefined;
+    }
+    return this.run(from, budget);
   }
 
-  activate(wasKept: boolean): void {
-    if (wasKept && this.isLarge()) setTimer(this.timerKey, host.time() + PAUSE_MICROS);
+  /** Throws at once if the staging of an index has shown that it cannot be read yet. */
+  private checkStaging(previous: PreviousIndexes): void {
+    for (const index of this.readableIndexes()) {
+      const rows = this.duplicateRows(index)[0];
+      if (rows) throw cannotFill(index.name, Refusal.NOT_UNIQUE, rows.join(" or "));
+      if (previous.isFilling(index) && this.isLarge()) {
+        throw new Refusal(Refusal.WORK_PENDING, `the active module is still filling the index ${index.name}`);
+      }
+    }
+  }
+
+  /** Returns the first pairs of rows that got the same field while this unique index was staged. */
+  duplicateRows(index: StoredIndex<unknown, K, V>): string[][] {
+    if (!index.isUnique) return [];
+    const budget = new Budget(BACKGROUND_BYTES);
+    return firstDuplicates(index.prefix)
+      .filter((pair) => pair.every((entry) => !this.isStale(index, entry, budget)))
+      .map((pair) => pair.map((entry) => keyText(this.keys, index.rowKeyOf(entry) as Bytes)));
+  }
+
+  activate(previous: PreviousIndexes): void {
+    for (const index of this.readableIndexes()) if (index.isUnique) deleteNotes(index.prefix);
+    // The comparison follows the background work.
+    const hasBackgroundWork = this.background.begin(previous);
+    if (!hasBackgroundWork && this.wasKept(previous) && this.isLarge()) this.compareLater("");
+  }
+
+  private compareLater(from: Bytes): void {
+    setTimer(this.timerKey, host.time() + PAUSE_MICROS, from);
   }
 
   timer(_cx: Context, { key, payload }: FiredTimer): boolean {
-    if (key !== this.timerKey) return false;
+    if (key !== this.timerKey && key !== this.background.timerKey) return false;
     const refusal = refusalOf(() => {
-      const next = this.run(payload, new Budget(STEP_BYTES));
-      if (next !== undefined) setTimer(key, host.time() + PAUSE_MICROS, next);
+      if (key === this.timerKey) {
+        const next = this.run(payload, new Budget(BACKGROUND_BYTES));
+        if (next !== undefined) this.compareLater(next);
+      } else if (this.background.step(payload) && this.isLarge()) {
+        this.compareLater("");
+      }
     });
     if (!refusal) return true;
     console.error(refusal.message);
@@ -81,17 +166,14 @@ export class TableRepair<K, V> implements Collection {
 
   /** Repairs the indexes from the stored key `from` on. Returns the key at which to continue. */
   run(from: Bytes, budget: Budget): Bytes | undefined {
-    if (this.indexes.length === 0) return undefined;
+    const indexes = this.readableIndexes();
+    if (indexes.length === 0) return undefined;
     const first = this.prefixes().findIndex((prefix) => from.startsWith(prefix));
     // Stale entries go first, because they would make a field look taken.
-    for (const index of this.indexes.slice(Math.max(first, 0))) {
-      const next = visit(index.prefix, from, budget, (entry, value) => {
-        if (value !== "") {
-          const message = `the index ${index.name} has the name of another collection: rename the index`;
-          throw new Refusal(Refusal.MALFORMED_STATE, message);
-        }
-        if (this.isStale(index, entry, budget)) remove(entry);
-      });
+    for (const index of indexes.slice(Math.max(first, 0))) {
+      const next = visit(index.prefix, from, budget, (entry, value) =>
+        this.removeIfStale(index, entry, value, budget),
+      );
       if (next !== undefined) return next;
     }
     return visit(this.keys.prefix, from, budget, (key, value) => {
@@ -102,25 +184,33 @@ export class TableRepair<K, V> implements Collection {
     });
   }
 
-  private fill(index: StoredIndex<unknown, K, V>, entry: Bytes, key: Bytes): void {
-    const refusal = refusalOf(() => index.checkUnique(checkKey(entry), key));
-    if (refusal) {
-      const cause =
-        refusal.code === Refusal.NOT_UNIQUE
-          ? "two rows have the same field"
-          : "the field of a row is too long";
-      // Operators see only the first 200 characters, so the key comes last.
-      const row = keyText(this.keys, key);
-      throw new Refusal(
-        refusal.code,
-        `cannot fill the index ${index.name}: ${cause}. Change the index, or first the row ${row}`,
-      );
+  removeIfStale(index: StoredIndex<unknown, K, V>, entry: Bytes, value: Bytes, budget: Budget): void {
+    if (value !== "") {
+      const message = `the index ${index.name} has the name of another collection: rename the index`;
+      throw new Refusal(Refusal.MALFORMED_STATE, message);
     }
+    if (this.isStale(index, entry, budget)) remove(entry);
+  }
+
+  fill(index: StoredIndex<unknown, K, V>, entry: Bytes, key: Bytes): void {
+    const refusal = refusalOf(() => index.checkUnique(checkKey(entry), key));
+    if (refusal) throw cannotFill(index.name, refusal.code, keyText(this.keys, key));
     if (!host.has(entry)) put(entry, "");
+    const note = index.noteKeyOf(entry, key);
+    if (note !== undefined) updateNote(note);
+  }
+
+  private readableIndexes(): StoredIndex<unknown, K, V>[] {
+    return this.indexes.filter((index) => !index.isStaged);
+  }
+
+  /** Returns true if the previous version has kept all readable indexes up to date. */
+  private wasKept(previous: PreviousIndexes): boolean {
+    return this.readableIndexes().every((index) => previous.kept(this.name, index));
   }
 
   private isLarge(): boolean {
-    if (this.indexes.length === 0) return false;
+    if (this.readableIndexes().length === 0) return false;
     const budget = new Budget(SMALL_TABLE_BYTES);
     visit(this.keys.prefix, "", budget, () => {});
     return budget.isSpent;
@@ -142,7 +232,7 @@ export class TableRepair<K, V> implements Collection {
   }
 
   private prefixes(): Bytes[] {
-    return [...this.indexes.map((index) => index.prefix), this.keys.prefix];
+    return [...this.readableIndexes().map((index) => index.prefix), this.keys.prefix];
   }
 
   private indexOf(key: Bytes) {
@@ -152,7 +242,7 @@ export class TableRepair<K, V> implements Collection {
   /** Returns the index that lacks an entry for this stored row, or in which this entry is stale. */
   private wrongIndex(key: Bytes, value: Bytes, budget: Budget) {
     const index = this.indexOf(key);
-    if (index) return this.isStale(index, key, budget) ? index : undefined;
+    if (index) return !index.isStaged && this.isStale(index, key, budget) ? index : undefined;
     if (this.indexes.length === 0) return undefined;
     return this.entriesOf(key, value).find(
       ([, entry]) => entry.length > KEY_BYTES_MAX || !host.has(entry),
@@ -160,14 +250,19 @@ export class TableRepair<K, V> implements Collection {
   }
 
   /**
-   * Returns the entries that the indexes must have for a stored row. A row that cannot be decoded has none,
+   * Returns the entries that the readable indexes must have for a stored row. A row that cannot be decoded has none,
    * and the check of the data reports it. An error here would prevent a rollback in an emergency.
    */
   private entriesOf(key: Bytes, value: Bytes): [StoredIndex<unknown, K, V>, Bytes][] {
     const row = refusalOf(() => this.keys.decode(key)) ? undefined : this.decoded(value);
+    return row === undefined ? [] : this.entriesOfRow(key, row).filter(([index]) => !index.isStaged);
+  }
+
+  /** Returns the entries of a row in all indexes. A function may change the row, so all run, as in a write. */
+  entriesOfRow(key: Bytes, row: V): [StoredIndex<unknown, K, V>, Bytes][] {
     const entries: [StoredIndex<unknown, K, V>, Bytes][] = [];
     for (const index of this.indexes) {
-      const entry = row === undefined ? undefined : index.entryOf(key, row);
+      const entry = index.entryOf(key, row);
       if (entry !== undefined) entries.push([index, entry]);
     }
     return entries;
@@ -194,4 +289,14 @@ export class TableRepair<K, V> implements Collection {
       throw error;
     }
   }
+}
+
+function cannotFill(index: string, code: number, row: string): Refusal {
+  const cause =
+    code === Refusal.NOT_UNIQUE ? "two rows have the same field" : "the field of a row is too long";
+  // Operators see only the first 200 characters, so the key comes last.
+  return new Refusal(
+    code,
+    `cannot fill the index ${index}: ${cause}. Change the index, or first the row ${row}`,
+  );
 }

@@ -1,17 +1,19 @@
 // A map whose rows can also be found by other fields.
 
-import { type Context, synchronous } from "../context.ts";
+import { type Context, type ReadContext, synchronous } from "../context.ts";
 import type { Bytes } from "../runtime.ts";
 import { kebabCase } from "../types/object.ts";
 import { uuid } from "../types/scalars.ts";
 import type { AnyType, Exact, KeyType } from "../types/type.ts";
 import { declareCollection } from "./collection.ts";
+import { updateNote } from "./duplicates.ts";
 import { StoredMap } from "./map.ts";
 import type { Pass } from "./migration.ts";
 import { type Bounds, clamped } from "./range.ts";
+import { RowVersions } from "./row-versions.ts";
 import { Sequence } from "./sequence.ts";
 import { atomically, checkKey, KEY_BYTES_MAX, put, remove } from "./store.ts";
-import { declareStored } from "./stored.ts";
+import { declareStored, declareVersions } from "./stored.ts";
 import { Index, StoredIndex } from "./table-index.ts";
 import { TableRepair } from "./table-repair.ts";
 
@@ -20,20 +22,32 @@ export interface IndexOptions {
   unique?: boolean;
   /** The name in the store. By default, `byOwner` of the table `tools` is `tools-by-owner`. */
   name?: string;
+  /**
+   * Fills the index in the background, so that a large table gets it without a pause. A staged index cannot be read,
+   * and accepts duplicates. Remove this option in the next deployment, which then uses the index.
+   */
+  staged?: boolean;
 }
 
-/** An index may have the name of these methods, because 0.1.2 allowed that. It then replaces the method. */
-const REPLACEABLE = ["insert", "patch"];
+export interface UpgradeOptions<Old, New> {
+  /** The way back, which a rollback needs. Commands wait while it converts the rows. */
+  back?: (row: New) => NoInfer<Old>;
+}
+
+/** An index may have the name of these methods, because earlier releases allowed that. It then replaces the method. */
+const REPLACEABLE = ["insert", "patch", "upgrade", "version", "rowsPerStep"];
 
 export class Table<K, V> extends StoredMap<K, V> {
   private readonly storedIndexes: StoredIndex<unknown, K, V>[] = [];
   private readonly repair: TableRepair<K, V>;
   readonly #ids: Sequence<number | bigint> | "uuid" | undefined;
+  readonly #versions: RowVersions<V>;
 
   constructor(name: string, key: KeyType<K>, value: AnyType<V>, ids?: Sequence<number | bigint>) {
     super(name, key, value);
     this.#ids = ids ?? (key.key === uuid.key ? "uuid" : undefined);
-    this.repair = new TableRepair(this.storedKeys, this.storedValues, this.storedIndexes);
+    this.#versions = new RowVersions(name, value);
+    this.repair = new TableRepair(this.storedKeys, this.storedValues, this.#versions, this.storedIndexes);
     declareCollection(this.repair);
   }
 
@@ -41,19 +55,83 @@ export class Table<K, V> extends StoredMap<K, V> {
    * Adds an index, which becomes a property of the table. `field` returns the field of a row, or `undefined`
    * to leave the row out. It must depend only on the row, so it has no clock. A deployment fills a new or changed index.
    */
+  index<F extends Exact>(
+    property: string,
+    type: KeyType<F>,
+    field: (row: V) => NoInfer<F> | null | undefined,
+    options: IndexOptions & { staged: true },
+  ): this;
   index<Name extends string, F extends Exact>(
     property: Name,
     type: KeyType<F>,
     field: (row: V) => NoInfer<F> | null | undefined,
-    { unique = false, name = `${this.name}-${kebabCase(property)}` }: IndexOptions = {},
-  ): this & { readonly [_ in Name]: Index<F, K, V> } {
+    options?: IndexOptions,
+  ): this & { readonly [_ in Name]: Index<F, K, V> };
+  index<F extends Exact>(
+    property: string,
+    type: KeyType<F>,
+    field: (row: V) => NoInfer<F> | null | undefined,
+    { unique = false, staged = false, name = `${this.name}-${kebabCase(property)}` }: IndexOptions = {},
+  ): this {
     const isTaken = REPLACEABLE.includes(property) ? Object.hasOwn(this, property) : property in this;
     if (isTaken) throw new TypeError(`the table ${this.name} has a property ${property} already`);
-    const stored = new StoredIndex<F, K, V>(name, type, field, unique, this.storedKeys);
+    const stored = new StoredIndex<F, K, V>(
+      name,
+      type,
+      field,
+      { isUnique: unique, isStaged: staged },
+      this.storedKeys,
+    );
     this.storedIndexes.push(stored);
     declareStored({ name, kind: "index", key: type });
-    const index = new Index(stored, this.storedKeys, this.storedValues);
-    return Object.assign(this, { [property]: index } as { [_ in Name]: Index<F, K, V> });
+    if (!staged)
+      return Object.assign(this, { [property]: new Index(stored, this.storedKeys, this.storedValues) });
+    return Object.defineProperty(this, property, {
+      get() {
+        throw new TypeError(`the index ${name} is staged: remove that option to read it`);
+      },
+    });
+  }
+
+  /**
+   * Changes the type of the rows at the state version `version`, while commands run. Reads return the new type as
+   * soon as the module is active, and the stored rows follow in the background.
+   *
+   * `toNew` must depend only on the row. It returns the old type of the next upgrade, or the table's type if
+   * this is the last one.
+   */
+  upgrade<Old, New>(
+    version: number,
+    old: AnyType<Old>,
+    toNew: (old: Old) => New,
+    { back }: UpgradeOptions<Old, New> = {},
+  ): this {
+    this.#versions.add(version, old, toNew, back);
+    return this.#useVersions();
+  }
+
+  /** Takes the place of all upgrades up to `version`, once each cluster has converted its rows. */
+  version(version: number): this {
+    this.#versions.beginAt(version);
+    return this.#useVersions();
+  }
+
+  /** Replaces the functions for plain JSON, which could take an old row for a new one. */
+  #useVersions(): this {
+    const { load, encode, decode } = this.#versions;
+    declareVersions(this.name, this.#versions);
+    Object.assign(this.storedValues, { load, encode, decode });
+    return Object.assign(this, { get: (_: ReadContext, key: K) => load(this.storedKeys.encode(key)) });
+  }
+
+  /**
+   * Limits the rows that one step of the background work visits, which are otherwise up to 256. With 1, a test can
+   * look at a half-converted table.
+   */
+  rowsPerStep(rows: number): this {
+    if (!Number.isInteger(rows) || rows < 1) throw new TypeError("a step visits at least one row");
+    this.repair.background.rowsPerStep = rows;
+    return this;
   }
 
   override readonly set = (_cx: Context, key: K, value: V): void => {
@@ -127,6 +205,11 @@ export class Table<K, V> extends StoredMap<K, V> {
     if (entry === old) return;
     if (old !== undefined && old.length <= KEY_BYTES_MAX) remove(old);
     if (entry !== undefined) put(entry, "");
+    if (!index.isStaged) return;
+    for (const changed of [old, entry]) {
+      const note = changed === undefined ? undefined : index.noteKeyOf(changed, key);
+      if (note !== undefined) updateNote(note);
+    }
   }
 }
 

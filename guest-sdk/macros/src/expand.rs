@@ -7,7 +7,7 @@ use syn::{Ident, Path};
 
 use crate::field::Field;
 use crate::message::{messaging, optional};
-use crate::module::{Form, Function, Hook, Module, is_named, is_unit, last_segment};
+use crate::module::{Form, Function, Hook, MigrationSpan, Module, is_named, is_unit, last_segment};
 
 pub(crate) fn module(module: &Module) -> TokenStream {
     let Module { ty, state_version, collections, dropped, .. } = module;
@@ -15,6 +15,8 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     let outboxes: Vec<_> = outboxes.map(|hook| &hook.subject).collect();
     let is_outbox =
         |path: &Path| outboxes.iter().any(|it| it.to_string() == quote!(#path).to_string());
+    let row_versions =
+        collections.iter().map(|path| quote_spanned!(path.span()=> #path.__row_versions()));
     let collections = collections.iter().filter(|path| !is_outbox(path));
     let collections = collections.map(|path| quote_spanned!(path.span()=> &#path));
     let timers = module.hooks.iter().filter(|hook| hook.kind == "timer").map(|hook| &hook.subject);
@@ -36,6 +38,7 @@ pub(crate) fn module(module: &Module) -> TokenStream {
             const STATE_VERSION: u32 = #state_version;
             const COLLECTIONS: ::quorate_guest::Collections<Self> = &[#(#collections,)* #(&#outboxes,)* #(&#timers,)* #(&#schedules),*];
             const DROPPED: &'static [&'static str] = &[#(#dropped),*];
+            const __ROW_VERSIONS: &'static [::quorate_guest::__private::RowVersions] = &[#(#row_versions),*];
             const __DEFINITION: ::core::option::Option<::quorate_guest::__private::Definition> =
                 ::core::option::Option::Some(::quorate_guest::__private::Definition {
                     commands: &[#(#commands),*],
@@ -297,14 +300,14 @@ fn hooks(module: &Module) -> TokenStream {
             quote!(#session, __up_to: u64),
             calls("request_acknowledged", &["__session", "__up_to"]),
         ),
-        migrations(&of_kind("migrate").collect::<Vec<_>>(), "MIGRATES_FROM", "from"),
-        migrations(&of_kind("migrate_down").collect::<Vec<_>>(), "MIGRATES_DOWN_TO", "to"),
+        migrations(module, &of_kind("migrate").collect::<Vec<_>>(), "MIGRATES_FROM", "from"),
+        migrations(module, &of_kind("migrate_down").collect::<Vec<_>>(), "MIGRATES_DOWN_TO", "to"),
     ];
     quote!(#(#methods)*)
 }
 
 /// `list` is the constant of `Module` with the other versions, and `field` names them in a `MigrationStep`.
-fn migrations(hooks: &[&Hook], list: &str, field: &str) -> Option<TokenStream> {
+fn migrations(module: &Module, hooks: &[&Hook], list: &str, field: &str) -> Option<TokenStream> {
     let at_once = format_ident!("{}", hooks.first()?.kind);
     let in_steps = format_ident!("{at_once}_step");
     let (list, field) = (format_ident!("{list}"), format_ident!("{field}"));
@@ -312,7 +315,13 @@ fn migrations(hooks: &[&Hook], list: &str, field: &str) -> Option<TokenStream> {
     let done = quote!(::quorate_guest::MigrationProgress::Done);
     let calls = hooks.iter().map(|hook| {
         let call = call(hook, &["__step"]);
-        if is_unit(&hook.result) { quote!({ #call; #done }) } else { call }
+        let refusal = jump(hook, hooks, module.state_version)
+            .map(|message| quote!(::quorate_guest::__private::refuse_jump(#message)?;));
+        if is_unit(&hook.result) {
+            quote!({ #refusal #call; #done })
+        } else {
+            quote!({ #refusal #call })
+        }
     });
     Some(quote! {
         const #list: &'static [u32] = &[#(#versions),*];
@@ -331,6 +340,23 @@ fn migrations(hooks: &[&Hook], list: &str, field: &str) -> Option<TokenStream> {
             })
         }
     })
+}
+
+/// Returns the refusal of a migration that would leave out one of the `others`. Only one migration runs.
+fn jump(hook: &Hook, others: &[&Hook], current: u32) -> Option<String> {
+    let MigrationSpan { other, own } = hook.migration?;
+    let versions = others.iter().filter_map(|hook| Some(hook.migration?.other));
+    let skipped =
+        versions.filter(|version| other < *version && (own..current).contains(version)).min()?;
+    let (migration, options) = match hook.kind {
+        "migrate" => ("from", format!("from = {other}, to = {current}")),
+        _ => ("to", format!("from = {current}, to = {other}")),
+    };
+    Some(format!(
+        "the migration {migration} {other} would skip the one {migration} {skipped}: deploy state version {skipped} \
+         first. If it goes all the way, write #[{}({options})]",
+        hook.kind
+    ))
 }
 
 /// Returns the trait with a method for each command and query.

@@ -81,9 +81,40 @@ pub(crate) struct Hook {
     pub(crate) ident: Ident,
     /// The timers, jobs or outbox that the hook serves, the other state version of a migration, or the fields of a schedule.
     pub(crate) subject: TokenStream,
+    pub(crate) migration: Option<MigrationSpan>,
     /// The places of the parameters after the context.
     pub(crate) parameters: Vec<Span>,
     pub(crate) result: Type,
+}
+
+/// The two state versions between which a migration converts the data, in either direction.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MigrationSpan {
+    /// The version of the other module.
+    pub(crate) other: u32,
+    /// The version that the attribute names for this side, or else the one after `other`.
+    pub(crate) own: u32,
+}
+
+impl MigrationSpan {
+    /// `other_key` is required, and `own_key` is optional.
+    fn parse(attribute: &Attribute, other_key: &str, own_key: &str) -> Option<Self> {
+        let mut other = None;
+        let mut own = None;
+        let parsed = attribute.parse_nested_meta(|option| {
+            let version = match text_of(&option.path) {
+                key if key == other_key => &mut other,
+                key if key == own_key => &mut own,
+                _ => return Err(option.error("unexpected option")),
+            };
+            match version.replace(state_version(&option)?) {
+                None => Ok(()),
+                Some(_) => Err(option.error("repeated option")),
+            }
+        });
+        let other = parsed.ok().and(other)?;
+        Some(Self { other, own: own.unwrap_or_else(|| other.saturating_add(1)) })
+    }
 }
 
 impl Module {
@@ -286,16 +317,14 @@ impl Hook {
         let expected =
             |form: &str| Error::new_spanned(attribute, format!("expected `#[{kind}{form}]`"));
         let collection = |form| attribute.parse_args::<Path>().map_err(|_| expected(form));
-        let version = |key: &str| {
-            let mut version = None;
-            let parsed = attribute.parse_nested_meta(|option| {
-                if version.replace(state_version(&option)?).is_some() || !option.path.is_ident(key)
-                {
-                    return Err(option.error("unexpected option"));
-                }
-                Ok(())
-            });
-            parsed.ok().and(version).ok_or_else(|| expected(&format!("({key} = 1)")))
+        let span = |other_key, own_key| {
+            let span = MigrationSpan::parse(attribute, other_key, own_key);
+            span.ok_or_else(|| expected(&format!("({other_key} = 1)")))
+        };
+        let migration = match kind {
+            "migrate" => Some(span("from", "to")?),
+            "migrate_down" => Some(span("to", "from")?),
+            _ => None,
         };
         let subject = match kind {
             "timer" => collection("(TIMERS)")?.to_token_stream(),
@@ -305,8 +334,7 @@ impl Hook {
             }
             "job_done" | "job_failed" => collection("(JOBS)")?.to_token_stream(),
             "refused" => collection("(OUTBOX)")?.to_token_stream(),
-            "migrate" => version("from")?.to_token_stream(),
-            "migrate_down" => version("to")?.to_token_stream(),
+            "migrate" | "migrate_down" => migration.map(|span| span.other).to_token_stream(),
             _ if matches!(attribute.meta, Meta::Path(_)) => TokenStream::new(),
             _ => return Err(expected("")),
         };
@@ -320,7 +348,7 @@ impl Hook {
             return Err(Error::new_spanned(result, text));
         }
         let parameters = parameters.iter().map(|parameter| parameter.ty.span()).collect();
-        Ok(Self { kind, ident: signature.ident.clone(), subject, parameters, result })
+        Ok(Self { kind, ident: signature.ident.clone(), subject, migration, parameters, result })
     }
 }
 

@@ -4,9 +4,9 @@ use std::marker::PhantomData;
 
 use crate::error::Error;
 use crate::host::{Entry, Host, KeyRange, Level, Order, Parts};
-use crate::messages::is_own_key;
 use crate::module::Module;
 use crate::session::SessionId;
+use crate::store::check::is_library_key;
 
 /// Panics if `error` has a name that the schema of `M` would lack.
 pub(crate) fn error_is_listed<M: Module>(error: &Error) {
@@ -24,7 +24,7 @@ impl<M: Module> Host for ListedWrites<'_, M> {
     fn put(&self, key: &[u8], value: &[u8]) {
         // A key without a name and a zero byte belongs to no collection.
         if let Some(end @ 1..) = key.iter().position(|byte| *byte == 0) {
-            let is_listed = is_own_key::<M>(key)
+            let is_listed = is_library_key::<M>(key)
                 || M::COLLECTIONS.iter().any(|it| it.check_entry(key, value).is_some());
             let name = key[..end].escape_ascii();
             assert!(is_listed, "add the collection \"{name}\" to #[module(collections(..))]");

@@ -21,13 +21,20 @@ impl Budget {
     /// For a step of a migration or preparation: at most 1024 entries.
     pub(super) const STEP: Self = Self::new(256 << 10);
 
+    /// For a step while commands run, which they must hardly notice: at most 256 entries.
+    pub(super) const BACKGROUND: Self = Self::new(64 << 10);
+
     pub(super) const fn new(bytes: usize) -> Self {
         Self { bytes }
     }
 
     /// Counts an entry of this size.
     pub(super) fn spend(&mut self, bytes: usize) {
-        self.bytes = self.bytes.saturating_sub(ENTRY_BYTES + bytes);
+        self.spend_exactly(ENTRY_BYTES + bytes);
+    }
+
+    pub(super) fn spend_exactly(&mut self, bytes: usize) {
+        self.bytes = self.bytes.saturating_sub(bytes);
     }
 
     pub(super) fn is_spent(self) -> bool {

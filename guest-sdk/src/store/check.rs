@@ -7,7 +7,9 @@ use crate::module::Module;
 use crate::store::Store;
 use crate::store::budget::Budget;
 use crate::store::cursor::after;
+use crate::store::duplicates::NOTES;
 use crate::store::stored::Stored;
+use crate::store::table_record::RECORDS;
 
 /// Limits of one call of [`check_data`].
 const CHECKED_ENTRIES: u32 = 1000;
@@ -43,7 +45,7 @@ pub(crate) fn check_data<M: Module>(
                 }
                 decoded += 1;
             }
-            None if is_own_key::<M>(key) => {}
+            None if is_library_key::<M>(key) => {}
             None => {
                 let name = &name[..name.len().min(NAME_BYTES_MAX)];
                 if unknown.last() != Some(&name) {
@@ -55,6 +57,11 @@ pub(crate) fn check_data<M: Module>(
     let next = last.map_or_else(Vec::new, |last| after(last.clone()));
     let length = next.len() as u32;
     Ok([&decoded.to_le_bytes(), &length.to_le_bytes(), &*next, &unknown.join(&0)].concat())
+}
+
+/// Returns true for a stored key that belongs to this library, and to no collection.
+pub(crate) fn is_library_key<M: Module>(key: &[u8]) -> bool {
+    is_own_key::<M>(key) || RECORDS.strip(key).is_some() || NOTES.strip(key).is_some()
 }
 
 /// Adds the key to an error: decoded if possible, and without the name of the collection.

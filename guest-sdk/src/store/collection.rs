@@ -5,7 +5,7 @@ use crate::error::Result;
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::Store;
-use crate::store::activation::IndexDescription;
+use crate::store::activation::{IndexDescription, PreviousIndexes};
 use crate::store::budget::Budget;
 use crate::store::sealed::Sealed;
 use crate::store::stored::Stored;
@@ -27,9 +27,25 @@ pub trait Collection<M: Module>: Sealed {
     #[doc(hidden)]
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>>;
 
+    /// Describes the indexes for the next version of the module.
     #[doc(hidden)]
-    fn indexes(&self) -> Vec<IndexDescription> {
-        Vec::new()
+    fn indexes(&self, store: Store<'_>) -> Result<Vec<IndexDescription>> {
+        let _ = store;
+        Ok(Vec::new())
+    }
+
+    /// Returns JSON for operators, if the collection has something to report.
+    #[doc(hidden)]
+    fn background_work(&self, store: Store<'_>) -> Result<Option<String>> {
+        let _ = store;
+        Ok(None)
+    }
+
+    /// In a migration: converts the rows back to the state version `target`, if the upgrades can.
+    #[doc(hidden)]
+    fn undo_upgrades(&self, cx: &mut Context<'_, M>, target: u32) -> Result<()> {
+        let _ = (cx, target);
+        Ok(())
     }
 
     /// Returns true if the collection has an index with this name.
@@ -54,24 +70,22 @@ pub trait Collection<M: Module>: Sealed {
 
     /// Repairs the data of another version of the module, from the stored key `from` on. Returns the key
     /// at which to continue, if the budget ends first. Must not have effects.
-    ///
-    /// `was_kept` is true if that version had the same state version, and all indexes of this collection.
     #[doc(hidden)]
     fn prepare(
         &self,
         cx: &mut Context<'_, M>,
-        was_kept: bool,
+        previous: &PreviousIndexes,
         from: &[u8],
         budget: &mut Budget,
     ) -> Result<Option<Vec<u8>>> {
-        let _ = (cx, was_kept, from, budget);
+        let _ = (cx, previous, from, budget);
         Ok(None)
     }
 
     /// Called when all collections are prepared. May have effects.
     #[doc(hidden)]
-    fn activate(&self, cx: &mut Context<'_, M>, was_kept: bool) -> Result<()> {
-        let _ = (cx, was_kept);
+    fn activate(&self, cx: &mut Context<'_, M>, previous: &PreviousIndexes) -> Result<()> {
+        let _ = (cx, previous);
         Ok(())
     }
 

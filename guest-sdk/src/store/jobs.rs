@@ -10,6 +10,7 @@ use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 #[cfg(doc)]
 use crate::store::Map;
+use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
 use crate::store::job_records::{FAILED, JOB, JobRecords, ids_after};
 use crate::store::job_scheduler::{CAPABILITY_BYTES_MAX, Delivery, JobScheduler};
@@ -317,7 +318,7 @@ where
         self.records.check_entry(key, value)
     }
 
-    fn activate(&self, cx: &mut Context<'_, M>, _: bool) -> Result<()> {
+    fn activate(&self, cx: &mut Context<'_, M>, _: &PreviousIndexes) -> Result<()> {
         self.scheduler(cx).activate()
     }
 

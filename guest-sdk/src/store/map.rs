@@ -12,6 +12,7 @@ use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
 use crate::store::cursor::Bounds;
 use crate::store::range::{Range, SetRange};
+use crate::store::row_versions::RowVersions;
 use crate::store::stored::Stored;
 use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, handle};
 
@@ -62,6 +63,8 @@ use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, handle};
 /// ```
 pub struct Map<K, V, C = Json> {
     name: Name,
+    /// Only the map of a table has other versions than the first.
+    pub(super) versions: RowVersions,
     types: PhantomData<(K, V, C)>,
 }
 
@@ -73,7 +76,7 @@ impl<K, V, C> Map<K, V, C> {
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
     pub const fn new(name: &'static str) -> Self {
-        Self { name: Name::new(name), types: PhantomData }
+        Self { name: Name::new(name), versions: RowVersions::PLAIN, types: PhantomData }
     }
 
     pub(super) fn name(&self) -> Name {
@@ -95,7 +98,11 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         let Some(bytes) = cx.store().get(&self.name.key(key))? else {
             return Ok(None);
         };
-        self.name.decode_value::<V, C>(&bytes).map(Some)
+        self.decode(&bytes).map(Some)
+    }
+
+    pub(super) fn decode(&self, stored: &[u8]) -> Result<V> {
+        self.versions.decode::<V, C>(self.name, stored)
     }
 
     /// Returns true if the map contains `key`.
@@ -163,7 +170,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
 
     /// Returns all entries, in order of their keys.
     pub fn iter<'a>(&self, cx: &'a ReadContext<'_>) -> Range<'a, K, V, C> {
-        Range::new(cx.store(), self.name, Bounds::all(self.name))
+        Range::new(cx.store(), self.name, Bounds::all(self.name)).with_versions(self.versions)
     }
 
     /// Returns the entries with keys in `bounds`, in order.
@@ -177,6 +184,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         Q: EncodeKey + ?Sized,
     {
         Range::new(cx.store(), self.name, Bounds::of(self.name, &bounds))
+            .with_versions(self.versions)
     }
 
     /// Returns the entries whose first key field is `first`, in order.
@@ -186,6 +194,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         Q: EncodeKey + ?Sized,
     {
         Range::new(cx.store(), self.name, Bounds::of_prefix(self.name, first))
+            .with_versions(self.versions)
     }
 
     /// Returns the keys in `bounds`, in order, without reading the values.
@@ -214,7 +223,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     }
 
     pub(super) fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        self.name.check_entry::<K, V, C>(key, value)
+        self.name.strip(key)?;
+        Some(self.name.decode_key::<K>(key).and_then(|_| self.decode(value)).map(drop))
     }
 
     /// Removes the first `limit` entries with keys in `bounds`, but never more than 10 000. Returns

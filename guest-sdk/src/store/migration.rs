@@ -9,11 +9,19 @@ use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
+use crate::state_versions::StateVersions;
 use crate::store::budget::{Budget, visit};
+use crate::store::row_versions::split_version;
+use crate::store::table_background::still_converting;
+use crate::store::table_record::TableRecord;
 use crate::store::{EncodeKey, Key, Map, Name};
+use crate::wire::Returned;
 
 /// Begins a [`SavedCursor`]. A migration without conversions keeps its own cursor.
 const CURSOR_PREFIX: &[u8] = b"\0conversion\0";
+
+/// The response of a migration that leaves the data as it is.
+const UNCHANGED: &[u8] = b"unchanged";
 
 /// [`Conversions::finished`] and [`Conversions::position`], and the number and cursor of the module's step.
 type SavedCursor = ((Vec<u8>, Position), u32, Vec<u8>);
@@ -108,21 +116,35 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         let name = self.name();
         run(cx, name, |cx, (is_converted, mut from), budget| {
             if !is_converted {
+                // One function cannot convert rows of two types.
+                if TableRecord::read(cx.store(), name)?.is_some_and(|record| record.is_converting())
+                {
+                    return Err(still_converting(name));
+                }
                 let next = visit(cx, name, &from, budget, |cx, stored, value, budget| {
-                    let old = name.decode_value::<W, C>(value)?;
+                    let old = decode_any_version::<W, C>(name, value)?;
                     let new = convert(cx, name.decode_key(stored)?, old)?;
-                    let (new, _) = name.encode_value::<V, C>(&new)?;
+                    let (new, _) = self.versions.encode::<V, C>(name, &new)?;
                     budget.spend(new.len());
                     cx.store_mut().put(stored, &new)
                 })?;
                 if let Some(next) = next {
                     return Ok(Some((false, next)));
                 }
+                TableRecord::delete(cx, name)?;
                 from.clear();
             }
             Ok(repair(cx, &from, budget)?.map(|next| (true, next)))
         })
     }
+}
+
+/// Decodes a value, which may begin with the version of its row.
+fn decode_any_version<W, C: Codec<W>>(name: Name, stored: &[u8]) -> Result<W> {
+    name.decode_value::<W, C>(stored).or_else(|error| match split_version(stored) {
+        (1, _) => Err(error),
+        (_, json) => name.decode_value::<W, C>(json),
+    })
 }
 
 impl<M: Module> Context<'_, M> {
@@ -176,14 +198,19 @@ pub(super) fn moved_key(
     Ok(moved)
 }
 
-/// Calls `each` with the stored keys and values of a collection, in as many steps as it takes.
+/// Calls `each` with the stored keys and values of a collection, in as many steps as it takes. Afterwards, nothing is
+/// known about the versions of its rows.
 pub(super) fn each_entry<M: Module>(
     cx: &mut Context<'_, M>,
     name: Name,
     each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8], &mut Budget) -> Result<()>,
 ) -> Result<()> {
     run(cx, name, |cx, (_, from), budget| {
-        Ok(visit(cx, name, &from, budget, each)?.map(|next| (false, next)))
+        if let Some(next) = visit(cx, name, &from, budget, each)? {
+            return Ok(Some((false, next)));
+        }
+        TableRecord::delete(cx, name)?;
+        Ok(None)
     })
 }
 
@@ -223,8 +250,36 @@ fn run<M: Module>(
     result
 }
 
+/// Runs a step of `quorate_migrate`.
+pub(crate) fn migrate<M: Module>(
+    cx: &mut Context<'_, M>,
+    step: MigrationStep<'_>,
+) -> Result<Returned> {
+    if const { StateVersions::of::<M>().upgrades_from() }.contains(&step.from) {
+        return Ok(Returned::Response(UNCHANGED.to_vec()));
+    }
+    migration_step(cx, step, M::migrate_step).map(Returned::from)
+}
+
+/// Runs a step of `quorate_migrate_down`. The upgrades are undone before the author's migration runs.
+pub(crate) fn migrate_down<M: Module>(
+    cx: &mut Context<'_, M>,
+    step: MigrationStep<'_>,
+) -> Result<Returned> {
+    let progress = migration_step(cx, step, |cx, step| {
+        for collection in M::COLLECTIONS {
+            collection.undo_upgrades(cx, step.to)?;
+        }
+        if const { StateVersions::of::<M>().goes_back_to() }.contains(&step.to) {
+            return Ok(MigrationProgress::Done);
+        }
+        M::migrate_down_step(cx, step)
+    });
+    progress.map(Returned::from)
+}
+
 /// Runs a step of the module's migration. The module does not see the steps that conversions add.
-pub(crate) fn migration_step<M: Module>(
+fn migration_step<M: Module>(
     cx: &mut Context<'_, M>,
     step: MigrationStep<'_>,
     migrate: impl FnOnce(&mut Context<'_, M>, MigrationStep<'_>) -> Result<MigrationProgress>,

@@ -8,6 +8,7 @@ use crate::error::Result;
 use crate::host::{Order, Parts};
 use crate::store::cursor::{Bounds, Cursor};
 use crate::store::page::Filter;
+use crate::store::row_versions::RowVersions;
 use crate::store::{Key, Name, Page, Store};
 
 /// Iterator over entries of a [`Map`](crate::Map).
@@ -20,6 +21,7 @@ use crate::store::{Key, Name, Page, Store};
 pub struct Range<'a, K, V, C> {
     cursor: Cursor<'a>,
     name: Name,
+    versions: RowVersions,
     types: PhantomData<(K, V, C)>,
 }
 
@@ -29,7 +31,11 @@ impl<'a, K, V, C> Range<'a, K, V, C> {
     }
 
     fn of(cursor: Cursor<'a>, name: Name) -> Self {
-        Self { cursor, name, types: PhantomData }
+        Self { cursor, name, versions: RowVersions::PLAIN, types: PhantomData }
+    }
+
+    pub(super) fn with_versions(self, versions: RowVersions) -> Self {
+        Self { versions, ..self }
     }
 
     /// Reverses the order: the largest key comes first. Call this before reading any entry.
@@ -110,9 +116,9 @@ impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
         until: Option<&str>,
         filter: Filter<'_, (K, V)>,
     ) -> Result<Page<(K, V)>> {
-        let name = self.name;
-        Page::read(self.cursor, name, after, limit, until, filter, |key, value| {
-            Ok(((name.decode_key(key)?, name.decode_value::<V, C>(value)?), value.len()))
+        let Self { cursor, name, versions, .. } = self;
+        Page::read(cursor, name, after, limit, until, filter, |key, value| {
+            Ok(((name.decode_key(key)?, versions.decode::<V, C>(name, value)?), value.len()))
         })
     }
 }
@@ -126,7 +132,7 @@ impl<K: Key, V, C: Codec<V>> Iterator for Range<'_, K, V, C> {
             Err(error) => return Some(Err(error)),
         };
         let key = self.name.decode_key(&key);
-        Some(key.and_then(|key| Ok((key, self.name.decode_value::<V, C>(&value)?))))
+        Some(key.and_then(|key| Ok((key, self.versions.decode::<V, C>(self.name, &value)?))))
     }
 }
 

@@ -5,6 +5,8 @@ use std::fmt::Debug;
 
 use crate::codec::{Codec, Raw};
 use crate::module::Module;
+use crate::state_versions::StateVersions;
+use crate::store::row_versions::{RowVersions, with_version};
 use crate::store::stored_type::quoted;
 use crate::store::{Key, Name};
 
@@ -26,12 +28,22 @@ pub struct Stored {
     key: fn(&[u8]) -> Option<KeyFields>,
     value: fn() -> Option<(&'static str, String)>,
     rewrite: fn(&[u8]) -> Option<Vec<u8>>,
+    versions: RowVersions,
 }
 
 impl Stored {
     pub(super) fn new<K: Key, V, C: Codec<V>>(name: &'static str, kind: &'static str) -> Self {
         let rewrite = |bytes: &[u8]| C::encode(&C::decode(bytes).ok()?).ok();
-        Self { name, kind, rows: None, key: fields_of::<K>, value: C::__describe, rewrite }
+        let versions = RowVersions::PLAIN;
+        Self {
+            name,
+            kind,
+            rows: None,
+            key: fields_of::<K>,
+            value: C::__describe,
+            rewrite,
+            versions,
+        }
     }
 
     pub(super) fn of_keys<K: Key>(name: &'static str, kind: &'static str) -> Self {
@@ -42,12 +54,23 @@ impl Stored {
         Self { rows: Some(first_byte), ..self }
     }
 
+    pub(super) fn with_versions(self, versions: RowVersions) -> Self {
+        Self { versions, ..self }
+    }
+
+    /// Returns a value as this module would store it, if it can read the value.
+    fn rewritten(&self, value: &[u8]) -> Option<Vec<u8>> {
+        let upgraded = self.versions.upgraded(Name(self.name), value).ok()?;
+        Some(with_version(self.versions.newest(), (self.rewrite)(&upgraded)?))
+    }
+
     fn describe(&self) -> String {
         let (codec, value) = (self.value)().unwrap_or_else(|| ("raw", quoted("bytes")));
         let rows = self.rows.map(|byte| byte.to_string()).unwrap_or_default();
         let (name, kind) = (quoted(self.name), self.kind);
+        let versions = self.versions.describe();
         format!(
-            r#"{{"name":{name},"kind":"{kind}","rows":[{rows}],"codec":"{codec}","value":{value}}}"#
+            r#"{{"name":{name},"kind":"{kind}","rows":[{rows}],"codec":"{codec}","value":{value}{versions}}}"#
         )
     }
 
@@ -104,17 +127,20 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     let collections: Vec<_> = all::<M>().iter().map(Stored::describe).collect();
     let dropped: Vec<_> = M::DROPPED.iter().map(|place| quoted(place)).collect();
     let (collections, dropped) = (collections.join(","), dropped.join(","));
+    // Only `#[module]` does these two things.
     let lists_timers = M::__DEFINITION.is_some();
+    let refuses_jumps = M::__DEFINITION.is_some();
+    let upgrades_from = const { StateVersions::of::<M>().upgrades_from().start };
     format!(
-        r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"lists-timers":{lists_timers}}}"#
+        r#"{{"language":"rust","collections":[{collections}],"dropped":[{dropped}],"lists-timers":{lists_timers},"refuses-jumps":{refuses_jumps},"upgrades-from":{upgrades_from}}}"#
     )
     .into_bytes()
 }
 
 pub(crate) fn rewrite_values<M: Module>(position: u32, values: &[&[u8]]) -> Vec<u8> {
-    let rewrite = all::<M>()[position as usize].rewrite;
+    let stored = all::<M>()[position as usize];
     let mut response = Vec::new();
-    for value in values.iter().map(|value| rewrite(value)) {
+    for value in values.iter().map(|value| stored.rewritten(value)) {
         response.extend(value.as_ref().map_or(u32::MAX, |it| it.len() as u32).to_le_bytes());
         response.extend(value.unwrap_or_default());
     }

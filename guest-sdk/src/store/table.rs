@@ -8,11 +8,15 @@ use crate::context::{Context, ReadContext};
 #[cfg(doc)]
 use crate::error::Error;
 use crate::error::Result;
+use crate::host::KEY_BYTES_MAX;
 use crate::module::Module;
 use crate::store::atomic::{Writes, atomically};
 use crate::store::cursor::Bounds;
+use crate::store::row_versions::RowVersions;
+use crate::store::table_index::assert_readable;
 use crate::store::{
-    EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, Sequence, TableIndex, handle,
+    AnyUpgrade, EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, Sequence, TableIndex,
+    check_key, duplicates, handle,
 };
 
 /// A map with indexes, which always match its entries.
@@ -67,6 +71,7 @@ use crate::store::{
 pub struct Table<K: 'static, V: 'static, C = Json> {
     pub(super) entries: Map<K, V, C>,
     pub(super) indexes: &'static [&'static dyn TableIndex<K, V>],
+    pub(super) rows_per_step: u32,
 }
 
 impl<K, V, C> Table<K, V, C> {
@@ -80,7 +85,41 @@ impl<K, V, C> Table<K, V, C> {
         name: &'static str,
         indexes: &'static [&'static dyn TableIndex<K, V>],
     ) -> Self {
-        Self { entries: Map::new(name), indexes }
+        Self { entries: Map::new(name), indexes, rows_per_step: u32::MAX }
+    }
+
+    /// Limits the rows that one step of the background work visits, which are otherwise up to 256. With 1, a test can
+    /// look at a half-converted table.
+    ///
+    /// # Panics
+    /// If `rows` is 0.
+    #[must_use]
+    pub const fn rows_per_step(mut self, rows: u32) -> Self {
+        assert!(rows > 0, "a step visits at least one row");
+        self.rows_per_step = rows;
+        self
+    }
+}
+
+impl<K, V> Table<K, V, Json> {
+    /// Lists the [upgrades](crate::Upgrade) of the rows, oldest first. The last one returns a `V`.
+    ///
+    /// # Panics
+    /// If the versions do not increase. In a `const`, this is a compile-time error.
+    #[must_use]
+    pub const fn upgrades(mut self, upgrades: &'static [&'static AnyUpgrade]) -> Self {
+        self.entries.versions = RowVersions::new(self.entries.versions.oldest(), upgrades);
+        self
+    }
+
+    /// Takes the place of all upgrades up to `version`, once each cluster has converted its rows.
+    ///
+    /// # Panics
+    /// As [`Table::upgrades`].
+    #[must_use]
+    pub const fn version(mut self, version: u32) -> Self {
+        self.entries.versions = RowVersions::new(version, self.entries.versions.upgrades());
+        self
     }
 }
 
@@ -142,17 +181,22 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             name.check_new_key::<K>(&stored)?;
         }
         // A later write removes the entries of the row as it is read, which lacks the fields that serde skips.
-        let (bytes, new) = new.map(|new| name.encode_value::<V, C>(new)).transpose()?.unzip();
+        let encode = |new| self.entries.versions.encode::<V, C>(name, new);
+        let (bytes, new) = new.map(encode).transpose()?.unzip();
         let mut writes = Writes::default();
+        let mut notes = Vec::new();
         for index in self.indexes {
             let [old, new] = [&old, &new].map(|row| index.entry(encoded, row.as_ref()?));
             if let Some(new) = &new {
+                check_key(&new.stored)?;
                 new.check_unique(cx.store())?;
             }
             if old == new {
                 continue;
             }
-            if let Some(old) = old {
+            notes.extend([&old, &new].into_iter().filter_map(|entry| entry.as_ref()?.note_key()));
+            // A row may be older than a staged index, and have a field that is too long for it.
+            if let Some(old) = old.filter(|old| old.stored.len() <= KEY_BYTES_MAX) {
                 writes.delete(old.stored)?;
             }
             if let Some(new) = new {
@@ -167,7 +211,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             None => writes.delete(stored)?,
         }
         writes.apply(cx);
-        Ok(())
+        notes.iter().try_for_each(|note| duplicates::update_note(cx, note))
     }
 
     /// Returns all entries, in order of their keys.
@@ -272,9 +316,12 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         bounds: Bounds,
     ) -> Rows<'a, K, V, C> {
         let (table, name) = (self.entries.name(), index.name());
-        let is_listed = self.indexes.iter().any(|listed| listed.name() == name);
-        assert!(is_listed, "the table {:?} lacks the index {name:?}", table.0);
-        Rows::new::<I>(cx.store(), table, Name(name), bounds)
+        let listed = self.indexes.iter().find(|listed| listed.name() == name);
+        let Some(listed) = listed else {
+            panic!("the table {:?} lacks the index {name:?}", table.0)
+        };
+        assert_readable(*listed);
+        Rows::new::<I>(cx.store(), &self.entries, Name(name), bounds)
     }
 
     /// Converts the values that another version of the module stored as type `W`, and rebuilds the
@@ -333,4 +380,4 @@ impl<V, C: Codec<V>> Table<u64, V, C> {
     }
 }
 
-handle!(Table<K, V, C>, |this| this.entries.name().0);
+handle!(Table<K, V, C>, |this| this.entries.name().0, |this| this.entries.versions);

@@ -11,14 +11,16 @@ use crate::host::{Order, Parts};
 use crate::module::Module;
 use crate::store::cursor::{Bounds, Cursor, past};
 use crate::store::page::Filter;
-use crate::store::{Key, Name, Page, Set, SetRange, Store, handle, sealed};
+use crate::store::row_versions::RowVersions;
+use crate::store::{Key, Map, Name, Page, Set, SetRange, Store, duplicates, handle, sealed};
 
 /// Finds the entries of a [`Table`](crate::Table) by a field of their values.
 ///
-/// `I` is the type of the field. `K` and `V` are the types of the table.
+/// `I` is the type of the field. `K` and `V` are the types of the table. Reading a [staged](Index::staged) index panics.
 pub struct Index<I, K, V> {
     name: &'static str,
     is_unique: bool,
+    is_staged: bool,
     field: fn(&V) -> Option<I>,
     entries: Set<(I, K)>,
 }
@@ -30,6 +32,9 @@ pub trait TableIndex<K, V>: sealed::Sealed {
 
     #[doc(hidden)]
     fn is_unique(&self) -> bool;
+
+    #[doc(hidden)]
+    fn is_staged(&self) -> bool;
 
     /// Returns the entry for the row with this encoded key, if the row belongs in the index.
     #[doc(hidden)]
@@ -51,12 +56,22 @@ pub struct IndexEntry {
     pub(super) stored: Vec<u8>,
     /// Length of `stored` without the key of the row. `None` if the index is not unique.
     unique_bytes: Option<usize>,
+    is_staged: bool,
 }
 
 impl IndexEntry {
-    /// Fails if the index is unique, and another row has the same field.
+    fn unique_field(&self) -> Option<&[u8]> {
+        self.unique_bytes.map(|bytes| &self.stored[..bytes])
+    }
+
+    /// Returns the key of the note on duplicates, if the index is unique, but accepts them for now.
+    pub(super) fn note_key(&self) -> Option<Vec<u8>> {
+        self.unique_field().filter(|_| self.is_staged).and_then(duplicates::note_key)
+    }
+
+    /// Fails if the index refuses duplicates, and another row has the same field.
     pub(super) fn check_unique(&self, store: Store<'_>) -> Result<()> {
-        let Some(field) = self.unique_bytes.map(|bytes| &self.stored[..bytes]) else {
+        let Some(field) = self.unique_field().filter(|_| self.note_key().is_none()) else {
             return Ok(());
         };
         let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, 0)?;
@@ -75,11 +90,14 @@ impl IndexEntry {
     pub(super) fn fill<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
-        key: impl FnOnce() -> Option<String>,
+        key: impl FnOnce() -> String,
     ) -> Result<()> {
         let mut filled = self.check_unique(cx.store());
         if filled.is_ok() && !self.is_stored(cx.store()) {
             filled = cx.store_mut().put(&self.stored, b"");
+        }
+        if let (Ok(()), Some(note)) = (&filled, self.note_key()) {
+            filled = duplicates::update_note(cx, &note);
         }
         filled.map_err(|error| {
             let cause = match error.code() {
@@ -87,7 +105,7 @@ impl IndexEntry {
                 _ => "the field of a row is too long",
             };
             // Operators see only the first 200 characters, so the key comes last.
-            let (index, key) = (self.index, key().unwrap_or_default());
+            let (index, key) = (self.index, key());
             let message = format!(
                 "cannot fill the index {index}: {cause}. Change the index, or first the row {key}"
             );
@@ -103,7 +121,7 @@ impl<I, K, V> Index<I, K, V> {
     /// # Panics
     /// As [`Table::new`](crate::Table::new).
     pub const fn new(name: &'static str, field: fn(&V) -> Option<I>) -> Self {
-        Self { name, is_unique: false, field, entries: Set::new(name) }
+        Self { name, is_unique: false, is_staged: false, field, entries: Set::new(name) }
     }
 
     /// Creates an index in which a field belongs to one entry at most.
@@ -111,7 +129,15 @@ impl<I, K, V> Index<I, K, V> {
     /// # Panics
     /// As [`Table::new`](crate::Table::new).
     pub const fn unique(name: &'static str, field: fn(&V) -> Option<I>) -> Self {
-        Self { name, is_unique: true, field, entries: Set::new(name) }
+        Self { name, is_unique: true, is_staged: false, field, entries: Set::new(name) }
+    }
+
+    /// Fills the index in the background, so that a large table gets it without a pause. A staged index cannot be read,
+    /// and accepts duplicates. Remove this call in the next deployment, which then uses the index.
+    #[must_use]
+    pub const fn staged(mut self) -> Self {
+        self.is_staged = true;
+        self
     }
 }
 
@@ -123,6 +149,7 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
         cx: &'a ReadContext<'_>,
         field: &I,
     ) -> impl Iterator<Item = Result<K>> + use<'a, I, K, V> {
+        assert_readable(self);
         self.entries.prefix(cx, field).map(|entry| entry.map(|(_, key)| key))
     }
 
@@ -140,9 +167,15 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
         cx: &'a ReadContext<'_>,
         bounds: impl RangeBounds<I>,
     ) -> SetRange<'a, (I, K)> {
+        assert_readable(self);
         let name = Name(self.name);
         SetRange::new(cx.store(), name, Bounds::of_prefixes(name, &bounds))
     }
+}
+
+pub(super) fn assert_readable<K, V>(index: &dyn TableIndex<K, V>) {
+    let name = index.name();
+    assert!(!index.is_staged(), "the index {name:?} is staged: remove `.staged()` to read it");
 }
 
 handle!(Index<I, K, V>, |this| this.name);
@@ -156,11 +189,15 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
         self.is_unique
     }
 
+    fn is_staged(&self) -> bool {
+        self.is_staged
+    }
+
     fn entry(&self, key: &[u8], value: &V) -> Option<IndexEntry> {
         let mut stored = Name(self.name).key(&(self.field)(value)?);
         let unique_bytes = self.is_unique.then_some(stored.len());
         stored.extend_from_slice(key);
-        Some(IndexEntry { index: self.name, stored, unique_bytes })
+        Some(IndexEntry { index: self.name, stored, unique_bytes, is_staged: self.is_staged })
     }
 
     fn row_key<'k>(&self, stored: &'k [u8]) -> Option<&'k [u8]> {
@@ -168,7 +205,9 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        self.entries.check_entry(key, value)
+        let checked = self.entries.check_entry(key, value)?;
+        // The background work removes the entries that do not fit.
+        Some(if self.is_staged { Ok(()) } else { checked })
     }
 }
 
@@ -206,6 +245,7 @@ pub struct Rows<'a, K, V, C> {
 struct RowReader<'a> {
     store: Store<'a>,
     table: Name,
+    versions: RowVersions,
     index: Name,
     row_key: fn(Name, &[u8]) -> Option<&[u8]>,
 }
@@ -217,14 +257,26 @@ impl RowReader<'_> {
         let key = (self.row_key)(self.index, entry).ok_or_else(stale)?;
         let stored = [&self.table.prefix(), key].concat();
         let value = self.store.get(&stored)?.ok_or_else(stale)?;
-        let row = (self.table.decode_key(&stored)?, self.table.decode_value::<V, C>(&value)?);
+        let row =
+            (self.table.decode_key(&stored)?, self.versions.decode::<V, C>(self.table, &value)?);
         Ok((row, value.len()))
     }
 }
 
 impl<'a, K: Key, V, C: Codec<V>> Rows<'a, K, V, C> {
-    pub(super) fn new<I: Key>(store: Store<'a>, table: Name, index: Name, bounds: Bounds) -> Self {
-        let reader = RowReader { store, table, index, row_key: row_key::<I> };
+    pub(super) fn new<I: Key>(
+        store: Store<'a>,
+        rows: &Map<K, V, C>,
+        index: Name,
+        bounds: Bounds,
+    ) -> Self {
+        let reader = RowReader {
+            store,
+            table: rows.name(),
+            versions: rows.versions,
+            index,
+            row_key: row_key::<I>,
+        };
         Self { cursor: Cursor::new(store, bounds, Parts::Keys), reader, types: PhantomData }
     }
 

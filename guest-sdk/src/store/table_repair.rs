@@ -1,4 +1,5 @@
-//! Makes the indexes of a table match its rows, when the module replaces another version.
+//! Makes the indexes of a table match its rows, when the module replaces another version. Staged indexes are left to
+//! `table_background.rs`.
 
 use std::time::Duration;
 
@@ -8,12 +9,15 @@ use crate::error::{Error, Result};
 use crate::host::{Level, Order, Parts};
 use crate::log;
 use crate::module::{Module, Timer};
-use crate::store::activation::IndexDescription;
+use crate::store::activation::{IndexDescription, PreviousIndexes, unfinished};
 use crate::store::budget::{Budget, visit};
 use crate::store::cursor::{Bounds, Cursor};
+use crate::store::migration::each_entry;
 use crate::store::stored::Stored;
+use crate::store::table_background::BACKGROUND_TIMER;
 use crate::store::table_index::IndexEntry;
-use crate::store::{Collection, Key, Name, Store, Table, TableIndex};
+use crate::store::table_record::TableRecord;
+use crate::store::{Collection, Key, Name, Store, Table, TableIndex, duplicates};
 
 /// A table is large if its rows exceed this budget: 4096 rows or 1 MiB at most.
 const SMALL_TABLE: Budget = Budget::new(1 << 20);
@@ -22,10 +26,36 @@ const SAMPLE: Budget = Budget::new(32 << 10);
 /// Prefix of the timer that compares a large table while commands run. The name of the table follows. The
 /// payload is the next stored key.
 const REPAIR_TIMER: &[u8] = b"\0repair\0";
-/// Time that commands have for themselves between two such timers.
+/// Least time that commands have for themselves between two such timers.
 const REPAIR_PAUSE: Duration = Duration::from_millis(10);
 
 impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
+    fn readable_indexes(&self) -> impl Iterator<Item = &'static dyn TableIndex<K, V>> {
+        self.indexes.iter().copied().filter(|index| !index.is_staged())
+    }
+
+    pub(super) fn staged_indexes(&self) -> impl Iterator<Item = &'static dyn TableIndex<K, V>> {
+        self.indexes.iter().copied().filter(|index| index.is_staged())
+    }
+
+    fn has_readable_indexes(&self) -> bool {
+        self.readable_indexes().next().is_some()
+    }
+
+    pub(super) fn describe(&self, index: &dyn TableIndex<K, V>) -> IndexDescription {
+        (self.entries.name().0.into(), index.name().into(), index.is_unique())
+    }
+
+    /// Returns true if the previous version has kept all readable indexes up to date.
+    fn was_kept(&self, previous: &PreviousIndexes) -> bool {
+        self.readable_indexes().all(|index| previous.kept(&self.describe(index)))
+    }
+
+    /// Shows the stored key of a row in a message.
+    pub(super) fn row_text(&self, stored: &[u8]) -> String {
+        Stored::of_keys::<K>(self.entries.name().0, "").row_text(stored).unwrap_or_default()
+    }
+
     /// Makes the indexes match the rows, from the stored key `from` on. Returns the key at which to
     /// continue, if the budget ends first.
     pub(super) fn repair<M: Module>(
@@ -34,22 +64,16 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         from: &[u8],
         budget: &mut Budget,
     ) -> Result<Option<Vec<u8>>> {
-        if self.indexes.is_empty() {
+        if !self.has_readable_indexes() {
             return Ok(None);
         }
         self.check_names::<M>()?;
         let table = self.entries.name();
         // Stale entries go first, because they would make a field look taken.
         let first = self.names().position(|name| name.strip(from).is_some()).unwrap_or(0);
-        for index in &self.indexes[first..] {
+        for index in self.readable_indexes().skip(first) {
             let next = visit(cx, Name(index.name()), from, budget, |cx, stored, value, budget| {
-                if !value.is_empty() {
-                    return Err(name_is_taken(index.name()));
-                }
-                if self.is_stale(cx.store(), *index, stored, budget) {
-                    cx.store_mut().delete(stored)?;
-                }
-                Ok(())
+                self.remove_if_stale(cx, index, stored, value, budget)
             })?;
             if next.is_some() {
                 return Ok(next);
@@ -58,15 +82,71 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         visit(cx, table, from, budget, |cx, stored, value, budget| {
             for entry in self.index_entries(stored, value) {
                 budget.spend(entry.stored.len());
-                entry.fill(cx, || Stored::of_keys::<K>(table.0, "").row_text(stored))?;
+                entry.fill(cx, || self.row_text(stored))?;
             }
             Ok(())
         })
     }
 
+    pub(super) fn remove_if_stale<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        index: &dyn TableIndex<K, V>,
+        stored: &[u8],
+        value: &[u8],
+        budget: &mut Budget,
+    ) -> Result<()> {
+        if !value.is_empty() {
+            return Err(name_is_taken(index.name()));
+        }
+        if self.is_stale(cx.store(), index, stored, budget) {
+            cx.store_mut().delete(stored)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the first pairs of rows that got the same field while this unique index was staged.
+    pub(super) fn duplicate_rows(
+        &self,
+        store: Store<'_>,
+        index: &dyn TableIndex<K, V>,
+    ) -> Result<Vec<[String; 2]>> {
+        if !index.is_unique() {
+            return Ok(Vec::new());
+        }
+        let mut budget = Budget::STEP;
+        let mut pairs = duplicates::first_duplicates(store, index.name())?;
+        pairs.retain(|pair| {
+            pair.iter().all(|entry| !self.is_stale(store, index, entry, &mut budget))
+        });
+        let row = |entry: Vec<u8>| {
+            let key = index.row_key(&entry).unwrap_or_default();
+            self.row_text(&[&self.entries.name().prefix(), key].concat())
+        };
+        Ok(pairs.into_iter().map(|pair| pair.map(row)).collect())
+    }
+
+    /// Fails at once if the staging of an index has shown that it cannot be read yet.
+    fn check_staging(&self, store: Store<'_>, previous: &PreviousIndexes) -> Result<()> {
+        for index in self.readable_indexes() {
+            let name = index.name();
+            if let Some([one, other]) = self.duplicate_rows(store, index)?.first() {
+                let message = format!(
+                    "cannot fill the index {name}: two rows have the same field. Change the index, or first the row {one} or {other}"
+                );
+                return Err(Error::reserved(Error::NOT_UNIQUE, message));
+            }
+            if previous.is_filling(name) && self.is_large(store)? {
+                let message = format!("the active module is still filling the index {name}");
+                return Err(Error::reserved(Error::WORK_PENDING, message));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns true if the table has indexes, and comparing them would keep commands waiting for long.
     fn is_large(&self, store: Store<'_>) -> Result<bool> {
-        if self.indexes.is_empty() {
+        if !self.has_readable_indexes() {
             return Ok(false);
         }
         let mut rows = Cursor::new(store, Bounds::all(self.entries.name()), Parts::KeysAndValues);
@@ -101,7 +181,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
 
     /// Returns the names of the indexes, and then that of the table.
     fn names(&self) -> impl Iterator<Item = Name> {
-        self.indexes.iter().map(|index| Name(index.name())).chain([self.entries.name()])
+        self.readable_indexes().map(|index| Name(index.name())).chain([self.entries.name()])
     }
 
     /// Returns the index that lacks an entry for this stored row, or in which this entry is stale.
@@ -113,8 +193,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         budget: &mut Budget,
     ) -> Option<&'static str> {
         match self.indexes.iter().find(|index| Name(index.name()).strip(key).is_some()) {
+            Some(index) if index.is_staged() => None,
             Some(index) => self.is_stale(store, *index, key, budget).then(|| index.name()),
-            None if self.indexes.is_empty() => None,
+            None if !self.has_readable_indexes() => None,
             None => {
                 let mut entries = self.index_entries(key, value).into_iter();
                 entries.find(|entry| !entry.is_stored(store)).map(|entry| entry.index)
@@ -150,11 +231,11 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     /// prevent a rollback in an emergency.
     fn index_entries(&self, stored: &[u8], value: &[u8]) -> Vec<IndexEntry> {
         let name = self.entries.name();
-        let (Ok(_), Ok(value)) = (name.decode_key::<K>(stored), C::decode(value)) else {
+        let (Ok(_), Ok(value)) = (name.decode_key::<K>(stored), self.entries.decode(value)) else {
             return Vec::new();
         };
         let key = &stored[name.0.len() + 1..];
-        self.indexes.iter().filter_map(|index| index.entry(key, &value)).collect()
+        self.readable_indexes().filter_map(|index| index.entry(key, &value)).collect()
     }
 
     /// Returns true if no row has this entry of an index. A row that cannot be decoded keeps its entries.
@@ -170,7 +251,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             return true;
         };
         budget.spend(row.len());
-        let Ok(row) = C::decode(&row) else { return false };
+        let Ok(row) = self.entries.decode(&row) else { return false };
         index.entry(key, &row).is_none_or(|entry| entry.stored != stored)
     }
 }
@@ -187,12 +268,40 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
 
     fn stored(&self) -> Vec<Stored> {
         let indexes = self.indexes.iter().map(|index| Stored::of_keys::<()>(index.name(), "index"));
-        [Stored::new::<K, V, C>(self.entries.name().0, "map")].into_iter().chain(indexes).collect()
+        let rows = Stored::new::<K, V, C>(self.entries.name().0, "map");
+        [rows.with_versions(self.entries.versions)].into_iter().chain(indexes).collect()
     }
 
-    fn indexes(&self) -> Vec<IndexDescription> {
-        let table = self.entries.name().0;
-        self.indexes.iter().map(|it| (table.into(), it.name().into(), it.is_unique())).collect()
+    /// A staged index counts as kept once it is complete, and has no duplicates.
+    fn indexes(&self, store: Store<'_>) -> Result<Vec<IndexDescription>> {
+        let mut described: Vec<_> =
+            self.readable_indexes().map(|index| self.describe(index)).collect();
+        for index in self.staged_indexes() {
+            let record = TableRecord::read(store, self.entries.name())?;
+            if record.is_some_and(|record| record.filling.iter().any(|name| name == index.name())) {
+                described.push(unfinished(index.name()));
+            } else if !index.is_unique() || !duplicates::has_notes(store, index.name())? {
+                described.push(self.describe(index));
+            }
+        }
+        Ok(described)
+    }
+
+    fn background_work(&self, store: Store<'_>) -> Result<Option<String>> {
+        self.describe_background_work(store)
+    }
+
+    fn undo_upgrades(&self, cx: &mut Context<'_, M>, target: u32) -> Result<()> {
+        let table = self.entries.name();
+        let versions = self.entries.versions;
+        if !versions.goes_back_to(target) {
+            return Ok(());
+        }
+        each_entry(cx, table, |cx, stored, value, budget| {
+            let Some(undone) = versions.undone(table, value, target)? else { return Ok(()) };
+            budget.spend(undone.len());
+            cx.store_mut().put(stored, &undone)
+        })
     }
 
     fn has_index(&self, name: &str) -> bool {
@@ -226,34 +335,50 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
     fn prepare(
         &self,
         cx: &mut Context<'_, M>,
-        was_kept: bool,
+        previous: &PreviousIndexes,
         from: &[u8],
         budget: &mut Budget,
     ) -> Result<Option<Vec<u8>>> {
-        if was_kept && from.is_empty() && self.is_large(cx.store())? {
+        if from.is_empty() {
             self.check_names::<M>()?;
-            if self.samples_match(cx.store())? {
+            self.check_row_versions(cx.store())?;
+            self.check_staging(cx.store(), previous)?;
+            if self.was_kept(previous)
+                && self.is_large(cx.store())?
+                && self.samples_match(cx.store())?
+            {
                 return Ok(None);
             }
         }
         self.repair(cx, from, budget)
     }
 
-    fn activate(&self, cx: &mut Context<'_, M>, was_kept: bool) -> Result<()> {
-        if was_kept && self.is_large(cx.store())? {
+    fn activate(&self, cx: &mut Context<'_, M>, previous: &PreviousIndexes) -> Result<()> {
+        for index in self.readable_indexes().filter(|index| index.is_unique()) {
+            duplicates::delete_notes(cx, index.name())?;
+        }
+        // The comparison follows the background work.
+        let has_background_work = self.begin_background_work(cx, previous)?;
+        if !has_background_work && self.was_kept(previous) && self.is_large(cx.store())? {
             self.repair_later(cx, &[]);
         }
         Ok(())
     }
 
     fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
-        if timer.key.strip_prefix(REPAIR_TIMER) != Some(self.entries.name().0.as_bytes()) {
+        let is_own =
+            |prefix| timer.key.strip_prefix(prefix) == Some(self.entries.name().0.as_bytes());
+        let next_to_compare = if is_own(REPAIR_TIMER) {
+            let mut budget = Budget::BACKGROUND;
+            self.repair(cx, timer.payload, &mut budget)
+        } else if is_own(BACKGROUND_TIMER) {
+            self.background_step(cx, timer.payload)
+                .and_then(|has_ended| Ok((has_ended && self.is_large(cx.store())?).then(Vec::new)))
+        } else {
             return Ok(false);
-        }
-        let mut budget = Budget::STEP;
-        let next = self.repair(cx, timer.payload, &mut budget);
+        };
         if let Some(next) =
-            next.inspect_err(|error| log!(cx, Level::Error, "{}", error.message()))?
+            next_to_compare.inspect_err(|error| log!(cx, Level::Error, "{}", error.message()))?
         {
             self.repair_later(cx, &next);
         }

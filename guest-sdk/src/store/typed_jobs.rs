@@ -18,6 +18,7 @@ use crate::functions::Payload;
 use crate::host::Level;
 use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
+use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
 use crate::store::job_records::{JOB, JobRecords, KEY, RESULT};
 use crate::store::job_scheduler::{Delivery, JobScheduler};
@@ -320,7 +321,7 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
         }
     }
 
-    fn activate(&self, cx: &mut Context<'_, M>, _: bool) -> Result<()> {
+    fn activate(&self, cx: &mut Context<'_, M>, _: &PreviousIndexes) -> Result<()> {
         self.scheduler(cx).activate()
     }
 

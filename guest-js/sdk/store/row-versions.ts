@@ -1,0 +1,138 @@
+// The versions of a table's rows, and the upgrades between them (docs/internals/module-abi.md, "Row versions").
+//
+// A row of version 1 is plain JSON. A later one begins with its version: `v2 {"room":"R1"}`. No JSON begins with
+// `v`, so each row says by itself which upgrades it still needs.
+
+import { synchronous } from "../context.ts";
+import { malformedState, Refusal } from "../errors.ts";
+import { type Bytes, host } from "../runtime.ts";
+import type { AnyType } from "../types/type.ts";
+import { type Values, valuesOf } from "./collection.ts";
+import { VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
+
+type Conversion = (row: never) => unknown;
+
+interface Upgrade {
+  readonly version: number;
+  readonly oldType: AnyType;
+  readonly oldValues: Values<unknown>;
+  readonly forward: Conversion;
+  readonly back: Conversion | undefined;
+}
+
+const LETTER_V = 118;
+
+export function versionOf(stored: Bytes): number {
+  return stored.charCodeAt(0) === LETTER_V ? Number(stored.slice(1, stored.indexOf(" "))) : 1;
+}
+
+export function withoutVersion(stored: Bytes): Bytes {
+  return stored.charCodeAt(0) === LETTER_V ? stored.slice(stored.indexOf(" ") + 1) : stored;
+}
+
+export function withVersion(version: number, json: Bytes): Bytes {
+  if (version === 1) return json;
+  const stored = `v${version} ${json}`;
+  if (stored.length > VALUE_BYTES_MAX) throw valueTooLarge("a value", stored, VALUE_BYTES_MAX);
+  return stored;
+}
+
+/** Reads rows of all the versions that a table has, and writes the newest one. */
+export class RowVersions<V> implements Values<V> {
+  oldest = 1;
+  /** The version in which rows are written. */
+  newest = 1;
+  readonly upgrades: Upgrade[] = [];
+  /** The JSON of the newest version. */
+  readonly json: Values<V>;
+  readonly #table: string;
+  readonly #impurity: string;
+
+  constructor(table: string, type: AnyType<V>) {
+    this.json = valuesOf(table, type);
+    this.#table = table;
+    this.#impurity = `an upgrade of ${table} may use only its row: no time, random numbers or other data`;
+  }
+
+  beginAt(version: number): void {
+    if (this.upgrades.length > 0) throw new TypeError(`call version before the upgrades of ${this.#table}`);
+    this.#advanceTo(version);
+    this.oldest = version;
+  }
+
+  add(version: number, oldType: AnyType, forward: Conversion, back: Conversion | undefined): void {
+    this.#advanceTo(version);
+    this.upgrades.push({ version, oldType, oldValues: valuesOf(this.#table, oldType), forward, back });
+  }
+
+  #advanceTo(version: number): void {
+    if (version !== version >>> 0 || version <= this.newest) {
+      throw new TypeError(`the next version of ${this.#table} must be an integer above ${this.newest}`);
+    }
+    this.newest = version;
+  }
+
+  readonly load = (key: Bytes): V | undefined => {
+    const stored = host.get(key);
+    return stored === undefined ? undefined : this.decode(stored);
+  };
+
+  readonly decode = (stored: Bytes): V => this.json.decode(this.upgraded(stored));
+
+  readonly encode = (value: unknown): Bytes => withVersion(this.newest, this.json.encode(value));
+
+  /** Returns a stored row as JSON of the newest version. */
+  upgraded(stored: Bytes): Bytes {
+    const version = this.#knownVersionOf(stored);
+    let json = withoutVersion(stored);
+    if (version === this.newest) return json;
+    for (const [at, upgrade] of this.upgrades.entries()) {
+      if (upgrade.version <= version) continue;
+      json = this.#convert(json, upgrade.oldValues, upgrade.forward, this.#valuesAfter(at));
+      // The row must fit into the store.
+      withVersion(upgrade.version, json);
+    }
+    return json;
+  }
+
+  /** Returns true if there are upgrades after the state version `target`, and each has a way back. */
+  goesBackTo(target: number): boolean {
+    const later = this.upgrades.filter(({ version }) => version > target);
+    return this.oldest <= target && later.length > 0 && later.every(({ back }) => back);
+  }
+
+  /** Returns a row as the state version `target` stores it, unless the row has no later version. */
+  undone(stored: Bytes, target: number): Bytes | undefined {
+    const version = this.#knownVersionOf(stored);
+    if (version <= target) return undefined;
+    let json = withoutVersion(stored);
+    for (const [at, upgrade] of [...this.upgrades.entries()].reverse()) {
+      if (upgrade.version > version) continue;
+      if (upgrade.version <= target) return withVersion(upgrade.version, json);
+      json = this.#convert(json, this.#valuesAfter(at), upgrade.back as Conversion, upgrade.oldValues);
+    }
+    return withVersion(this.oldest, json);
+  }
+
+  #valuesAfter(upgrade: number): Values<unknown> {
+    return this.upgrades[upgrade + 1]?.oldValues ?? this.json;
+  }
+
+  /** An exception becomes a refusal, so that the check of the data can name the row. */
+  #convert(json: Bytes, from: Values<unknown>, conversion: Conversion, to: Values<unknown>): Bytes {
+    const row = from.decode(json) as never;
+    try {
+      return to.encode(synchronous(host.callPure(conversion, row, this.#impurity)));
+    } catch (error) {
+      if (error instanceof Refusal && error.code === Refusal.VALUE_TOO_LARGE) throw error;
+      throw malformedState(this.#table, `the upgrade fails with ${error}`);
+    }
+  }
+
+  #knownVersionOf(stored: Bytes): number {
+    const version = versionOf(stored);
+    if (version === this.newest || version === this.oldest) return version;
+    if (this.upgrades.some((upgrade) => upgrade.version === version)) return version;
+    throw malformedState(this.#table, `a row has version ${version}, which the table does not read`);
+  }
+}

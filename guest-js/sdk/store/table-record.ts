@@ -1,0 +1,48 @@
+// The record of a table whose rows have versions, or whose staged indexes are being filled.
+
+import { Refusal } from "../errors.ts";
+import { type Bytes, host } from "../runtime.ts";
+import { put, remove } from "./store.ts";
+
+/** The name of a table follows this prefix in the key of its record. */
+export const RECORDS: Bytes = "quorate.tables\0";
+
+/** Each activation writes this record anew. Reads of rows never depend on it. */
+export interface TableRecord {
+  /** No row has an earlier version than this one. */
+  oldest: number;
+  newest: number;
+  /** The staged indexes that may still lack entries. */
+  filling: string[];
+  /** The number of rows that the background work has visited. */
+  done: number;
+  /** The number of rows that it has counted. */
+  total: number;
+}
+
+export function readRecord(table: string): TableRecord | undefined {
+  const stored = host.get(RECORDS + table);
+  return stored === undefined ? undefined : (JSON.parse(stored) as TableRecord);
+}
+
+/** Stores the record, unless it has nothing to say. */
+export function writeRecord(table: string, record: TableRecord): void {
+  if (record.newest === 1 && record.filling.length === 0) deleteRecord(table);
+  else put(RECORDS + table, JSON.stringify(record));
+}
+
+export function deleteRecord(table: string): void {
+  if (host.has(RECORDS + table)) remove(RECORDS + table);
+}
+
+export function isConverting(record: TableRecord): boolean {
+  return record.oldest < record.newest;
+}
+
+export function hasWork(record: TableRecord): boolean {
+  return isConverting(record) || record.filling.length > 0;
+}
+
+export function stillConverting(table: string): Refusal {
+  return new Refusal(Refusal.WORK_PENDING, `the active module is still converting the rows of ${table}`);
+}

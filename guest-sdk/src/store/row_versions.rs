@@ -1,0 +1,261 @@
+//! The versions of a table's rows, and the upgrades between them (docs/internals/module-abi.md, "Row versions").
+//!
+//! A row of version 1 is plain JSON. A later one begins with its version: `v2 {"room":"R1"}`. No JSON begins with `v`,
+//! so each row says by itself which upgrades it still needs.
+
+use std::borrow::Cow;
+use std::fmt;
+use std::panic::RefUnwindSafe;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::codec::{Codec, Json, Malformed};
+use crate::error::{Error, Result};
+use crate::store::{Name, check_value, stored_type};
+
+/// Changes the type of a [`Table`](crate::Table)'s rows from `Old` to `New`, while commands run.
+///
+/// Reads return the new type as soon as the module is active. The stored rows follow in the background.
+///
+/// ```
+/// # use quorate_guest::prelude::*;
+/// use quorate_guest::Upgrade;
+///
+/// #[derive(Serialize, Deserialize)]
+/// struct OldVisit {
+///     patient: String,
+/// }
+///
+/// #[derive(Serialize, Deserialize)]
+/// struct Visit {
+///     patient: String,
+///     room: String,
+/// }
+///
+/// const ROOMS: Upgrade<OldVisit, Visit> =
+///     Upgrade::new(2, |old: OldVisit| Visit { patient: old.patient, room: "R1".into() });
+/// const VISITS: Table<u64, Visit> = Table::new("visits", &[]).upgrades(&[&ROOMS]);
+///
+/// pub struct Clinic;
+///
+/// #[module(name = "clinic", state_version = 2, collections(VISITS))]
+/// impl Clinic {
+///     #[query]
+///     fn room(cx: &ReadContext, id: u64) -> Result<Option<String>> {
+///         Ok(VISITS.get(cx, &id)?.map(|visit| visit.room))
+///     }
+/// }
+/// ```
+pub type Upgrade<Old, New> = AnyUpgrade<UpgradeFunctions<Old, New>>;
+
+/// An [`Upgrade`] between any two types.
+// The manifest is built from the first two fields at compile time, when no method of a trait can be called.
+pub struct AnyUpgrade<F: ?Sized = dyn ConvertRow> {
+    version: u32,
+    has_back: bool,
+    functions: F,
+}
+
+/// The functions of an [`Upgrade`].
+#[derive(Debug)]
+pub struct UpgradeFunctions<Old, New> {
+    forward: fn(Old) -> New,
+    back: Option<fn(New) -> Old>,
+}
+
+/// Converts the JSON of a row.
+pub trait ConvertRow: Sync + RefUnwindSafe {
+    fn forward(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>>;
+
+    fn back(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>>;
+
+    fn describe_old_type(&self) -> String;
+}
+
+impl<Old, New> Upgrade<Old, New> {
+    /// Creates the upgrade to the state version `version`. The function must depend only on the row, because it runs
+    /// at each read until the row is stored again.
+    ///
+    /// # Panics
+    /// If `version` is less than 2. In a `const`, this is a compile-time error.
+    pub const fn new(version: u32, forward: fn(Old) -> New) -> Self {
+        assert!(version >= 2, "an upgrade leads to a state version from 2 on");
+        Self { version, has_back: false, functions: UpgradeFunctions { forward, back: None } }
+    }
+
+    /// Adds the way back, which a rollback needs. Commands wait while it converts the rows.
+    #[must_use]
+    pub const fn back(mut self, back: fn(New) -> Old) -> Self {
+        self.has_back = true;
+        self.functions.back = Some(back);
+        self
+    }
+}
+
+impl<F: ?Sized> fmt::Debug for AnyUpgrade<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Upgrade").field(&self.version).finish()
+    }
+}
+
+impl<Old, New> ConvertRow for UpgradeFunctions<Old, New>
+where
+    Old: Serialize + DeserializeOwned,
+    New: Serialize + DeserializeOwned,
+{
+    fn forward(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>> {
+        convert(Name(table), json, self.forward)
+    }
+
+    fn back(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>> {
+        convert(Name(table), json, self.back.expect("only an upgrade with a way back is undone"))
+    }
+
+    fn describe_old_type(&self) -> String {
+        stored_type::describe::<Old>(true)
+    }
+}
+
+fn convert<A, B>(table: Name, json: &[u8], function: fn(A) -> B) -> Result<Vec<u8>>
+where
+    Json: Codec<A> + Codec<B>,
+{
+    let converted = function(table.decode_value::<A, Json>(json)?);
+    Ok(table.encode_value::<B, Json>(&converted)?.0)
+}
+
+/// The versions that the rows of a collection can have.
+#[derive(Debug, Clone, Copy)]
+pub struct RowVersions {
+    oldest: u32,
+    upgrades: &'static [&'static AnyUpgrade],
+}
+
+impl RowVersions {
+    /// All rows have version 1.
+    pub const PLAIN: Self = Self { oldest: 1, upgrades: &[] };
+
+    pub(super) const fn new(oldest: u32, upgrades: &'static [&'static AnyUpgrade]) -> Self {
+        assert!(oldest > 0, "versions start at 1");
+        let mut previous = oldest;
+        let mut at = 0;
+        while at < upgrades.len() {
+            assert!(upgrades[at].version > previous, "the versions of a table must increase");
+            previous = upgrades[at].version;
+            at += 1;
+        }
+        Self { oldest, upgrades }
+    }
+
+    pub(super) const fn upgrades(self) -> &'static [&'static AnyUpgrade] {
+        self.upgrades
+    }
+
+    pub(super) const fn oldest(self) -> u32 {
+        self.oldest
+    }
+
+    /// Returns the version in which rows are written.
+    pub(crate) const fn newest(self) -> u32 {
+        match self.upgrades.last() {
+            Some(upgrade) => upgrade.version,
+            None => self.oldest,
+        }
+    }
+
+    /// Returns whether the upgrade to `version` has a way back, if there is such an upgrade.
+    pub(crate) const fn has_back(self, version: u32) -> Option<bool> {
+        let mut at = 0;
+        while at < self.upgrades.len() {
+            if self.upgrades[at].version == version {
+                return Some(self.upgrades[at].has_back);
+            }
+            at += 1;
+        }
+        None
+    }
+
+    pub(super) fn decode<V, C: Codec<V>>(self, table: Name, stored: &[u8]) -> Result<V> {
+        table.decode_value::<V, C>(&self.upgraded(table, stored)?)
+    }
+
+    /// Returns the value to store, and the value as it will be read.
+    pub(super) fn encode<V, C: Codec<V>>(self, table: Name, value: &V) -> Result<(Vec<u8>, V)> {
+        let (json, read) = table.encode_value::<V, C>(value)?;
+        Ok((with_version(self.newest(), json), read))
+    }
+
+    /// Returns a stored row as JSON of the newest version.
+    pub(super) fn upgraded(self, table: Name, stored: &[u8]) -> Result<Cow<'_, [u8]>> {
+        // Only JSON has versions. With another codec, a value may begin with `v`.
+        if self.newest() == 1 {
+            return Ok(stored.into());
+        }
+        let (version, json) = self.split(table, stored)?;
+        let mut json = Cow::from(json);
+        for upgrade in self.upgrades.iter().filter(|upgrade| upgrade.version > version) {
+            json = upgrade.functions.forward(table.0, &json)?.into();
+            check_value(&with_version(upgrade.version, json.to_vec()))?;
+        }
+        Ok(json)
+    }
+
+    /// Returns true if there are upgrades after the state version `target`, and each has a way back.
+    pub(super) fn goes_back_to(self, target: u32) -> bool {
+        let mut later = self.upgrades.iter().filter(|upgrade| upgrade.version > target);
+        self.oldest <= target && self.newest() > target && later.all(|upgrade| upgrade.has_back)
+    }
+
+    /// Returns a row as the state version `target` stores it, or `None` if the row has no later version.
+    pub(super) fn undone(self, table: Name, stored: &[u8], target: u32) -> Result<Option<Vec<u8>>> {
+        let (version, json) = self.split(table, stored)?;
+        if version <= target {
+            return Ok(None);
+        }
+        let mut json = json.to_vec();
+        for upgrade in self.upgrades.iter().rev().filter(|upgrade| upgrade.version <= version) {
+            if upgrade.version <= target {
+                return Ok(Some(with_version(upgrade.version, json)));
+            }
+            json = upgrade.functions.back(table.0, &json)?;
+        }
+        Ok(Some(with_version(self.oldest, json)))
+    }
+
+    /// Returns the fields that the versions add to the description of a collection.
+    pub(super) fn describe(self) -> String {
+        if self.newest() == 1 {
+            return String::new();
+        }
+        let describe = |AnyUpgrade { version, functions, .. }: &AnyUpgrade| {
+            format!(r#"{{"version":{version},"old":{}}}"#, functions.describe_old_type())
+        };
+        let upgrades: Vec<_> = self.upgrades.iter().copied().map(describe).collect();
+        format!(r#","version":{},"upgrades":[{}]"#, self.newest(), upgrades.join(","))
+    }
+
+    fn split(self, table: Name, stored: &[u8]) -> Result<(u32, &[u8])> {
+        let (version, json) = split_version(stored);
+        if version != self.oldest && self.has_back(version).is_none() {
+            let text = format!("a row has version {version}, which the table does not read");
+            return Err(Error::malformed_state(table.0, &Malformed::new(text)));
+        }
+        Ok((version, json))
+    }
+}
+
+pub(super) fn with_version(version: u32, json: Vec<u8>) -> Vec<u8> {
+    if version == 1 { json } else { [format!("v{version} ").as_bytes(), &json].concat() }
+}
+
+/// Returns the version of a stored row, and its JSON.
+pub(super) fn split_version(stored: &[u8]) -> (u32, &[u8]) {
+    let split = || {
+        let rest = stored.strip_prefix(b"v")?;
+        let space = rest.iter().position(|byte| *byte == b' ')?;
+        let version = str::from_utf8(&rest[..space]).ok()?.parse().ok()?;
+        Some((version, &rest[space + 1..]))
+    };
+    split().unwrap_or((1, stored))
+}

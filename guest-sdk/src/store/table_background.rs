@@ -1,0 +1,294 @@
+//! Converts the rows of a table and fills its staged indexes, while commands run (docs/internals/module-abi.md,
+//! "Background work").
+//!
+//! Each activation begins this work anew, and a timer does it in steps. It goes through a list of [`Stage`]s. A stage
+//! visits the keys that existed when it began, because commands write all later ones as they should be. Only the
+//! end of the last stage marks the work as done.
+
+use std::time::Duration;
+
+use crate::codec::Codec;
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::host::{KeyRange, Order, Parts};
+use crate::module::Module;
+use crate::store::activation::PreviousIndexes;
+use crate::store::budget::Budget;
+use crate::store::cursor::{after, past};
+use crate::store::row_versions::{split_version, with_version};
+use crate::store::stored_type::quoted;
+use crate::store::table_record::TableRecord;
+use crate::store::{Key, Name, Store, Table, TableIndex, duplicates};
+
+/// Prefix of the timer. The name of the table follows. The payload is a [`Position`].
+pub(super) const BACKGROUND_TIMER: &[u8] = b"\0background\0";
+/// The leader decides how long commands have for themselves between two steps.
+const STEP_PAUSE: Duration = Duration::from_millis(1);
+/// Counting a row costs this many bytes of the budget.
+const COUNTED_ROW_BYTES: usize = 8;
+
+enum Stage<K: 'static, V: 'static> {
+    /// Removes the entries that another version has left in this index.
+    StaleEntries(&'static dyn TableIndex<K, V>),
+    /// Removes the notes on duplicates that it has left.
+    StaleNotes(&'static dyn TableIndex<K, V>),
+    /// Counts the rows, so that operators see a total.
+    Count,
+    /// Converts the rows, and adds their entries to the indexes.
+    Rows,
+}
+
+#[derive(Default)]
+struct Position {
+    stage: u32,
+    /// The keys that the stage has not visited are in `[next, end)`. Both are empty before it begins.
+    next: Vec<u8>,
+    end: Vec<u8>,
+}
+
+impl Position {
+    fn decode(payload: &[u8]) -> Option<Self> {
+        let (stage, rest) = payload.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (next, end) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        Some(Self { stage: u32::from_le_bytes(*stage), next: next.to_vec(), end: end.to_vec() })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let length = self.next.len() as u32;
+        [&self.stage.to_le_bytes(), &length.to_le_bytes(), &*self.next, &self.end].concat()
+    }
+}
+
+/// The state of one step.
+struct Step {
+    record: TableRecord,
+    position: Position,
+    budget: Budget,
+    rows_left: u32,
+}
+
+impl Step {
+    fn is_over(&self) -> bool {
+        self.budget.is_spent() || self.rows_left == 0
+    }
+}
+
+impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
+    /// Fails if the previous module has left rows of a version that this table does not read.
+    pub(super) fn check_row_versions(&self, store: Store<'_>) -> Result<()> {
+        let table = self.entries.name();
+        let versions = self.entries.versions;
+        let Some(record) = TableRecord::read(store, table)? else { return Ok(()) };
+        let name = table.0;
+        if last_key(store, &table.prefix()).is_none() {
+            Ok(())
+        } else if record.newest > versions.newest() {
+            let newest = record.newest;
+            let text = format!(
+                "the rows of {name} have version {newest}: keep the upgrade, or replace it with .version({newest})"
+            );
+            Err(Error::reserved(Error::MALFORMED_STATE, text))
+        } else if record.is_converting() && record.oldest < versions.oldest() {
+            Err(still_converting(table))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Records what is left to do after an activation. Returns false if there is nothing.
+    pub(super) fn begin_background_work<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        previous: &PreviousIndexes,
+    ) -> Result<bool> {
+        let table = self.entries.name();
+        let versions = self.entries.versions;
+        let newest = versions.newest();
+        let mut oldest = newest;
+        if newest > 1 && last_key(cx.store(), &table.prefix()).is_some() {
+            let recorded = TableRecord::read(cx.store(), table)?.map_or(1, |record| record.oldest);
+            oldest = recorded.clamp(versions.oldest(), newest);
+        }
+        let unfilled = self.staged_indexes().filter(|index| !previous.kept(&self.describe(*index)));
+        let filling = unfilled.map(|index| index.name().to_owned()).collect();
+        let record = TableRecord { oldest, newest, filling, done: 0, total: 0 };
+        record.write(cx, table)?;
+        if record.has_work() {
+            self.continue_later(cx, &Position::default());
+        }
+        Ok(record.has_work())
+    }
+
+    /// Runs a step. Returns true if it has ended the work.
+    pub(super) fn background_step<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        payload: &[u8],
+    ) -> Result<bool> {
+        let table = self.entries.name();
+        // Another version may have set the timer.
+        let record = TableRecord::read(cx.store(), table)?.filter(TableRecord::has_work);
+        let Some(record) = record else { return Ok(false) };
+        let stages = self.stages(&record);
+        let position = Position::decode(payload).unwrap_or_default();
+        let mut step =
+            Step { record, position, budget: Budget::BACKGROUND, rows_left: self.rows_per_step };
+        while let Some(stage) = stages.get(step.position.stage as usize) {
+            if !self.run_stage(cx, stage, &mut step)? {
+                step.record.write(cx, table)?;
+                self.continue_later(cx, &step.position);
+                return Ok(false);
+            }
+            step.position = Position { stage: step.position.stage + 1, ..Position::default() };
+        }
+        let newest = step.record.newest;
+        TableRecord { oldest: newest, newest, filling: Vec::new(), done: 0, total: 0 }
+            .write(cx, table)?;
+        Ok(true)
+    }
+
+    fn stages(&self, record: &TableRecord) -> Vec<Stage<K, V>> {
+        let of_index = |index| [Stage::StaleEntries(index), Stage::StaleNotes(index)];
+        self.filling_indexes(record).flat_map(of_index).chain([Stage::Count, Stage::Rows]).collect()
+    }
+
+    fn filling_indexes(
+        &self,
+        record: &TableRecord,
+    ) -> impl Iterator<Item = &'static dyn TableIndex<K, V>> {
+        self.staged_indexes().filter(|index| record.filling.iter().any(|name| name == index.name()))
+    }
+
+    /// Returns false if the step ends before the stage.
+    fn run_stage<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        stage: &Stage<K, V>,
+        step: &mut Step,
+    ) -> Result<bool> {
+        if step.position.end.is_empty() {
+            let prefix = match stage {
+                Stage::StaleEntries(index) => Name(index.name()).prefix(),
+                Stage::StaleNotes(index) => duplicates::prefix_of_notes(index.name()),
+                Stage::Count | Stage::Rows => self.entries.name().prefix(),
+            };
+            let Some(last) = last_key(cx.store(), &prefix) else { return Ok(true) };
+            step.position.next = prefix;
+            step.position.end = after(last);
+        }
+        let parts = if matches!(stage, Stage::Count) { Parts::Keys } else { Parts::KeysAndValues };
+        while step.position.next < step.position.end {
+            let range = KeyRange { start: &step.position.next, end: &step.position.end };
+            let batch = cx.host().scan(range, Order::Ascending, parts, 256, 16 << 10);
+            if batch.is_empty() {
+                break;
+            }
+            for (key, value) in batch {
+                if step.is_over() {
+                    return Ok(false);
+                }
+                self.visit_entry(cx, stage, &key, &value, step)?;
+                step.position.next = after(key);
+            }
+        }
+        Ok(true)
+    }
+
+    fn visit_entry<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        stage: &Stage<K, V>,
+        key: &[u8],
+        value: &[u8],
+        step: &mut Step,
+    ) -> Result<()> {
+        if !matches!(stage, Stage::Count) {
+            step.budget.spend(key.len() + value.len());
+            step.rows_left -= 1;
+        }
+        match stage {
+            Stage::StaleEntries(index) => {
+                self.remove_if_stale(cx, *index, key, value, &mut step.budget)
+            }
+            Stage::StaleNotes(_) => duplicates::update_note(cx, key),
+            Stage::Count => {
+                step.budget.spend_exactly(COUNTED_ROW_BYTES);
+                step.record.total += 1;
+                Ok(())
+            }
+            Stage::Rows => {
+                step.record.done += 1;
+                self.update_row(cx, key, value, &step.record)
+            }
+        }
+    }
+
+    /// An error keeps the work at this row, and the cluster repeats the step until someone corrects the cause.
+    fn update_row<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        key: &[u8],
+        value: &[u8],
+        record: &TableRecord,
+    ) -> Result<()> {
+        let table = self.entries.name();
+        let is_old = record.is_converting() && split_version(value).0 != record.newest;
+        if !is_old && record.filling.is_empty() {
+            return Ok(());
+        }
+        let with_key = |error: Error| {
+            let text = format!("{}, at the key {}", error.message(), self.row_text(key));
+            Error::reserved(error.code(), text)
+        };
+        let json = self.entries.versions.upgraded(table, value).map_err(with_key)?;
+        let row = table.decode_value::<V, C>(&json).map_err(with_key)?;
+        if is_old {
+            cx.store_mut().put(key, &with_version(record.newest, json.into_owned()))?;
+        }
+        for index in self.filling_indexes(record) {
+            if let Some(entry) = index.entry(&key[table.0.len() + 1..], &row) {
+                entry.fill(cx, || self.row_text(key))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn continue_later<M: Module>(&self, cx: &mut Context<'_, M>, position: &Position) {
+        let due = cx.time().after(STEP_PAUSE);
+        let key = [BACKGROUND_TIMER, self.entries.name().0.as_bytes()].concat();
+        cx.set_timer(key, due, &position.encode());
+    }
+
+    /// Returns JSON for operators, if work is left or a staged index has duplicates.
+    pub(super) fn describe_background_work(&self, store: Store<'_>) -> Result<Option<String>> {
+        let table = self.entries.name();
+        let mut duplicates = Vec::new();
+        for index in self.staged_indexes() {
+            for [one, other] in self.duplicate_rows(store, index)? {
+                let [index, one, other] = [index.name(), &one, &other].map(quoted);
+                duplicates.push(format!(r#"{{"index":{index},"rows":[{one},{other}]}}"#));
+            }
+        }
+        let record = TableRecord::read(store, table)?.filter(TableRecord::has_work);
+        if record.is_none() && duplicates.is_empty() {
+            return Ok(None);
+        }
+        let work = record.map(|record| crate::codec::to_json(&record)).transpose()?;
+        let work = String::from_utf8_lossy(work.as_deref().unwrap_or(b"null"));
+        let table = quoted(table.0);
+        let duplicates = duplicates.join(",");
+        Ok(Some(format!(r#"{{"table":{table},"work":{work},"duplicates":[{duplicates}]}}"#)))
+    }
+}
+
+pub(super) fn still_converting(table: Name) -> Error {
+    let text = format!("the active module is still converting the rows of {}", table.0);
+    Error::reserved(Error::WORK_PENDING, text)
+}
+
+fn last_key(store: Store<'_>, prefix: &[u8]) -> Option<Vec<u8>> {
+    let range = KeyRange { start: prefix, end: &past(prefix.to_vec()) };
+    let mut found = store.host().scan(range, Order::Descending, Parts::Keys, 1, 0);
+    found.pop().map(|(key, _)| key)
+}

@@ -1,0 +1,60 @@
+//! The record of a table whose rows have versions, or whose staged indexes are being filled.
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec::Json;
+use crate::context::Context;
+use crate::error::Result;
+use crate::module::Module;
+use crate::store::{Name, Store};
+
+/// The name of a table follows this prefix in the key of its record.
+pub(super) const RECORDS: Name = Name("quorate.tables");
+
+/// Each activation writes this record anew. Reads of rows never depend on it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct TableRecord {
+    /// No row has an earlier version than this one.
+    pub(super) oldest: u32,
+    pub(super) newest: u32,
+    /// The staged indexes that may still lack entries.
+    pub(super) filling: Vec<String>,
+    /// Number of rows that the background work has visited.
+    pub(super) done: u64,
+    /// Number of rows that it has counted.
+    pub(super) total: u64,
+}
+
+impl TableRecord {
+    pub(super) fn read(store: Store<'_>, table: Name) -> Result<Option<Self>> {
+        let stored = store.get(&key(table))?;
+        stored.map(|stored| RECORDS.decode_value::<Self, Json>(&stored)).transpose()
+    }
+
+    /// Stores the record, unless it has nothing to say.
+    pub(super) fn write<M: Module>(&self, cx: &mut Context<'_, M>, table: Name) -> Result<()> {
+        if self.newest == 1 && self.filling.is_empty() {
+            return Self::delete(cx, table);
+        }
+        cx.store_mut().put(&key(table), &crate::codec::to_json(self)?)
+    }
+
+    pub(super) fn delete<M: Module>(cx: &mut Context<'_, M>, table: Name) -> Result<()> {
+        if cx.store().get(&key(table))?.is_some() {
+            cx.store_mut().delete(&key(table))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_converting(&self) -> bool {
+        self.oldest < self.newest
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        self.is_converting() || !self.filling.is_empty()
+    }
+}
+
+fn key(table: Name) -> Vec<u8> {
+    [&RECORDS.prefix(), table.0.as_bytes()].concat()
+}
