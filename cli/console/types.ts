@@ -59,9 +59,24 @@ export interface Activation extends ModuleName {
 export interface ModuleOverview {
   active: string | null;
   previous: string | null;
-  migration?: { hash: string; step: number; undoing: boolean };
+  migration?: { hash: string; step: number; undoing: boolean; steps?: number };
+  check?: { hash: string; stage: string; done: string; total: string | null };
+  background?: TableActivity[];
   history: Activation[];
   refused: { index: string; hash: string; message: string }[];
+}
+
+export interface TableActivity {
+  table: string;
+  work: {
+    oldest: number;
+    newest: number;
+    filling: string[];
+    done: number;
+    total: number;
+    failing: boolean;
+  } | null;
+  duplicates: { index: string; rows: string[] }[];
 }
 
 export interface DataCheck {
@@ -77,6 +92,7 @@ export interface DataCheck {
 export interface ModuleCheck {
   changes: { impact: string; place: string; text: string }[];
   data: DataCheck | null;
+  pause?: { milliseconds: number; steps: number };
 }
 
 export interface Difference {

@@ -5,6 +5,7 @@ pub(crate) mod any_node;
 pub(crate) mod call;
 pub(crate) mod credentials;
 pub(crate) mod deployment;
+pub(crate) mod deployment_progress;
 pub(crate) mod http;
 pub(crate) mod identity;
 pub(crate) mod keyed;

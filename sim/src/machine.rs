@@ -366,12 +366,20 @@ impl SimMachine {
         operation: Operation,
         skips: &[Skip],
     ) -> Result<AppliedOperation, Problem> {
+        self.apply_entry(vec![operation], skips)
+    }
+
+    fn apply_entry(
+        &mut self,
+        operations: Vec<Operation>,
+        skips: &[Skip],
+    ) -> Result<AppliedOperation, Problem> {
         let index = self.index + 1;
-        let description = describe(&operation, index);
+        let description = describe(&operations[0], index);
         let entry = Entry {
             time_us: self.now_us.saturating_add(1),
             seed: self.entry_seed(index),
-            operations: vec![operation],
+            operations,
         };
         let bytes = entry.encode();
         let run = |state: Arc<InMemoryState>, library, mode| -> Result<AppliedOperation, Problem> {

@@ -9,6 +9,7 @@ import { badge, create, facts, heading, list, notice, panel, short, table } from
 import { count, dateAndTime, moduleName } from "../format.js";
 import { update } from "../update.js";
 import { dataWarnings, dryRunView } from "./dry-run.js";
+import { progressNotices } from "./module-progress.js";
 
 /** Time for the nodes to compile a module. */
 const COMPILE_MS = 5 * 60_000;
@@ -66,6 +67,10 @@ class Deployment {
     }
     const module = target ?? lastActivation(overview, overview.previous);
     if (!module) throw new Error("no other module was active before");
+    const first = (/** @type {string | null} */ hash) => overview.history.findIndex((it) => it.hash === hash);
+    if (!target && first(module.hash) > first(overview.active)) {
+      throw new Error("the previous module is newer than the active one; choose a module in the history");
+    }
     await this.#replace(overview, module, "Roll back to");
   }
 
@@ -81,7 +86,7 @@ class Deployment {
     }
     this.#say(`The leader checks ${moduleName(module)} against the clients and the data.`);
     /** @type {ModuleCheck} */
-    const { changes, data } = await this.#whenCompiled(module.hash, "check", overview.active).catch(
+    const { changes, data, pause } = await this.#whenCompiled(module.hash, "check", overview.active).catch(
       (error) => {
         if (!hasCode(error, "not-found")) throw error;
         return { changes: [], data: { error: "the leader is too old for this check", unlisted: [] } };
@@ -101,6 +106,7 @@ class Deployment {
         Replaces: active && moduleName(active),
         "Last activated": before && dateAndTime(before.time),
         Data: active && (from === to ? "stays as it is" : `is migrated from state version ${from} to ${to}`),
+        "Commands wait": pause && pause.steps > 1 && `about ${(pause.milliseconds / 1000).toFixed(1)} s`,
       }),
       problems.length > 0 && notice("bad", list(problems)),
       warnings.length > 0 && notice("warning", list(warnings)),
@@ -138,6 +144,9 @@ class Deployment {
         const options = { expected, "wait-ms": 1000, ...consent };
         return await postToNode(this.cluster.leaderId(), `/v1/modules/${hash}/${action}`, options);
       } catch (error) {
+        // The check of large data outlasts a request, and the next request joins it.
+        const { check } = hasCode(error, "unreachable") ? await getOverview(this.cluster.leaderId()) : {};
+        if (check?.hash === hash) continue;
         if (!hasCode(error, "module-not-ready") || performance.now() > end) throw error;
         this.#say(messageOf(error));
       }
@@ -208,12 +217,9 @@ export function openModules(main, cluster) {
       refused.toReversed(),
       "",
     );
-    const progress =
-      migration && `${migration.undoing ? "is being undone" : "runs"}, at step ${migration.step}`;
     update(
       state,
-      migration &&
-        notice("warning", "The migration to ", short(migration.hash), ` ${progress}. Commands wait.`),
+      progressNotices(overview),
       heading("History"),
       panel(activations),
       refused.length > 0 && [heading("Failed activations"), panel(failures)],

@@ -1,13 +1,14 @@
 //! The steps that `deploy` and `rollback` share: upload, check, activate, wait for the nodes.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
 use futures::future::join_all;
 use quorate_admin_api::{
-    ActivationOptions, ActivationOutcome, CheckReport, DataCheckReport, MemberInfo, Mode,
-    ModuleOverview, UploadedModuleInfo,
+    ActivationOptions, ActivationOutcome, CheckReport, DataCheckReport, ExpectedPause, MemberInfo,
+    Mode, ModuleOverview, UploadedModuleInfo,
 };
 use quorate_core::stored_modules::{chunks, hash_of};
 use quorate_guest::__private::placed_argument;
@@ -16,6 +17,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::client::admin_api::AdminClient;
+use crate::client::deployment_progress::ProgressWatch;
 use crate::client::http::RequestError;
 use crate::client::leader::{LeaderClient, UnconfirmedPolicy};
 use crate::error::{CliError, Result, Slug};
@@ -23,6 +25,7 @@ use crate::exit_code::Exit;
 use crate::options::{GlobalArgs, parse_timeout};
 use crate::payload::read_module_argument;
 use crate::services::Place;
+use crate::terminal::confirm::confirm;
 use crate::terminal::escape::one_line;
 use crate::terminal::output::short_hash;
 use crate::terminal::progress::Progress;
@@ -36,6 +39,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(200);
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 /// Time for a node to tell how far it is.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// A terminal asks before a longer pause of commands.
+const UNASKED_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Options of `deploy` and `rollback`.
 #[derive(Debug, Args)]
@@ -58,12 +63,15 @@ pub(crate) struct ActivationArgs {
     /// Neither decode the stored data nor compare its types
     #[arg(long)]
     pub(crate) skip_data_check: bool,
+    /// Refuse the module if commands would wait longer for its migration or indexes
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, conflicts_with = "skip_data_check")]
+    pub(crate) max_pause: Option<Duration>,
 }
 
 /// A deploy or rollback that is under way.
 pub(crate) struct Deployment<'a> {
     pub(crate) args: &'a ActivationArgs,
-    deadline: Instant,
+    options: &'a GlobalArgs,
     /// Argument for the migration or `quorate_init`.
     pub(crate) argument: Vec<u8>,
     pub(crate) leader: LeaderClient<'a>,
@@ -83,7 +91,7 @@ impl<'a> Deployment<'a> {
     fn with_argument(args: &'a ActivationArgs, argument: Vec<u8>, options: &'a GlobalArgs) -> Self {
         let deadline = Instant::now() + options.timeout + args.wait;
         let leader = LeaderClient::new(options, deadline);
-        Self { args, deadline, argument, leader, progress: Progress::new(options) }
+        Self { args, options, argument, leader, progress: Progress::new(options) }
     }
 
     pub(crate) async fn overview(&mut self) -> Result<ModuleOverview> {
@@ -176,30 +184,49 @@ impl<'a> Deployment<'a> {
     }
 
     /// Refuses a module that would break the clients of the active one, or that does not keep the data,
-    /// unless the user allows it. Returns the changes for clients.
+    /// unless the user allows it. Returns the report.
     async fn check(
         &mut self,
         module: &DeployOutput,
         request: &ActivationOptions,
         deadline: Instant,
-    ) -> Result<Vec<Change>> {
+    ) -> Result<CheckReport> {
         let checks_data = !self.args.skip_data_check;
         let check = async |admin: AdminClient, request: &ActivationOptions| {
             admin.check_module(&module.hash, request, checks_data).await
         };
-        let CheckReport { changes, data } =
-            match self.when_ready(request, deadline, UnconfirmedPolicy::Retry, check).await {
-                Err(error) if error.slug() == Slug::NodeTooOld && request.accept.is_empty() => {
-                    self.compare_schemas(request.expected.as_deref(), &module.hash).await?
-                }
-                report => report?,
-            };
+        let report = match self.when_ready(request, deadline, UnconfirmedPolicy::Retry, check).await
+        {
+            Err(error) if error.slug() == Slug::NodeTooOld && request.accept.is_empty() => {
+                self.compare_schemas(request.expected.as_deref(), &module.hash).await?
+            }
+            report => report?,
+        };
         let name = format!("{} {}", module.name, module.version);
-        let clients = judge_clients(&name, &changes, self.args.break_clients);
-        match (clients, data.map_or(Ok(()), |data| judge_data(&name, &data))) {
-            (Err(clients), Err(data)) => Err(clients.and(data)),
-            (clients, data) => clients.and(data).map(|()| changes),
+        let clients = judge_clients(&name, &report.changes, self.args.break_clients);
+        match (clients, report.data.as_ref().map_or(Ok(()), |data| judge_data(&name, data))) {
+            (Err(clients), Err(data)) => return Err(clients.and(data)),
+            (clients, data) => clients.and(data)?,
         }
+        self.args.max_pause.map_or(Ok(()), |limit| judge_pause(report.pause, limit))?;
+        Ok(report)
+    }
+
+    /// Says how long commands will wait, and asks on a terminal if that is long.
+    fn announce(&self, pause: ExpectedPause) -> Result<()> {
+        let is_long = Duration::from_millis(pause.milliseconds) > UNASKED_PAUSE_MAX;
+        let is_undecided = self.args.max_pause.is_none() && !self.options.yes;
+        if is_long && is_undecided && self.progress.is_shown() && std::io::stdin().is_terminal() {
+            confirm(&format!("commands will wait {}", describe_pause(pause)), self.options)?;
+        } else if is_long || pause.steps > 1 {
+            eprintln!("commands will wait {}", describe_pause(pause));
+        }
+        Ok(())
+    }
+
+    /// Returns the time that the deployment may take without progress.
+    fn patience(&self) -> Duration {
+        self.options.timeout + self.args.wait
     }
 
     /// Does the part of the check that is possible with a leader of an older release.
@@ -216,7 +243,7 @@ impl<'a> Deployment<'a> {
                 |schema| Interface { codec: "json", schema: Some(schema), converter: None };
             interface(&old).changes_to(&interface(&new))
         });
-        Ok(CheckReport { changes: changes.unwrap_or_default(), data: None })
+        Ok(CheckReport { changes: changes.unwrap_or_default(), ..CheckReport::default() })
     }
 
     /// Uploads a module. The leader skips chunks that are stored already.
@@ -245,7 +272,14 @@ impl<'a> Deployment<'a> {
     ) -> Result<DeployOutput> {
         let request = self.request(mode, expected);
         let deadline = Instant::now() + self.args.wait;
-        output.changes = self.check(&output, &request, deadline).await?;
+        let report = self.check(&output, &request, deadline).await?;
+        output.changes = report.changes;
+        if let Some(pause) = report.pause {
+            let asked_at = Instant::now();
+            self.announce(pause)?;
+            let left = self.leader.deadline.get().saturating_duration_since(asked_at);
+            self.leader.deadline.allow(left);
+        }
         let unconfirmed = UnconfirmedPolicy::RetryThenUnknown(
             "check with `quorate module list`; running the command again does no harm",
         );
@@ -269,12 +303,18 @@ impl<'a> Deployment<'a> {
     ) -> Result<T> {
         let mut request = request.clone();
         self.progress.begin(0, "waiting for the nodes to compile it");
+        let watch = ProgressWatch {
+            progress: &self.progress,
+            deadline: self.leader.deadline.clone(),
+            patience: self.patience(),
+        };
         let answer = loop {
             let left = deadline.saturating_duration_since(Instant::now());
             request.wait_on = left > READY_POLL;
             request.wait_ms = left.min(READY_POLL).as_millis() as u64;
-            match self.leader.request(unconfirmed, async |admin| send(admin, &request).await).await
-            {
+            let watched =
+                async |admin| watch.request(admin, async |admin| send(admin, &request).await).await;
+            match self.leader.request(unconfirmed, watched).await {
                 Err(error) if error.slug() == Slug::ModuleNotReady && Instant::now() < deadline => {
                     self.progress.set_message(error.message().replace('\n', " "));
                 }
@@ -321,7 +361,7 @@ impl<'a> Deployment<'a> {
                 self.progress.end();
                 return Ok(ready);
             }
-            if Instant::now() + POLL_PAUSE >= self.deadline {
+            if Instant::now() + POLL_PAUSE >= self.leader.deadline.get() {
                 let DeployOutput { name, version, .. } = output;
                 let text = format!(
                     "{name} {version} is active since entry {index}, but some nodes are behind\n  {}",
@@ -334,6 +374,27 @@ impl<'a> Deployment<'a> {
             pause = (2 * pause).min(POLL_PAUSE);
         }
     }
+}
+
+fn describe_pause(ExpectedPause { milliseconds, steps }: ExpectedPause) -> String {
+    let seconds = milliseconds as f64 / 1000.0;
+    let digits = usize::from(seconds < 10.0);
+    let steps = if steps == 1 { "one step".to_owned() } else { format!("{steps} steps") };
+    format!("about {seconds:.digits$} s, in {steps}")
+}
+
+fn judge_pause(pause: Option<ExpectedPause>, limit: Duration) -> Result<()> {
+    let Some(pause) = pause else {
+        let text = "the leader is too old to measure the pause";
+        return Err(CliError::new(Exit::REFUSED, Slug::NodeTooOld, text)
+            .hint("leave out --max-pause; --dry-run shows the time of the migration"));
+    };
+    if Duration::from_millis(pause.milliseconds) <= limit {
+        return Ok(());
+    }
+    let text = format!("commands would wait {}", describe_pause(pause));
+    Err(CliError::new(Exit::REFUSED, Slug::ModulePauseTooLong, text)
+        .hint("an upgrade of the rows and a staged index need no pause (docs/build/migrations.md)"))
 }
 
 fn judge_clients(module: &str, changes: &[Change], may_break: bool) -> Result<()> {
@@ -379,6 +440,7 @@ fn judge_data(module: &str, check: &DataCheckReport) -> Result<()> {
     for warning in &check.warnings {
         eprintln!("warning: {}", one_line(warning));
     }
+    // Only the leader of an earlier release passes an unfinished check.
     if !check.complete {
         let checked = match check.values {
             0 => "the data was not checked, because the migration takes too long".to_owned(),

@@ -1,6 +1,7 @@
 //! Requests that only the leader can serve. They follow the leader when it changes.
 
 use quorate_admin_api::{ErrorBody, ErrorCode};
+use tokio::sync::watch;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::admin_api::AdminClient;
@@ -36,11 +37,26 @@ enum NextStep {
     Fail(CliError),
 }
 
+/// The end of the time for some requests. Work that makes progress can postpone it. A clone is the same deadline.
+#[derive(Debug, Clone)]
+pub(crate) struct MovableDeadline(watch::Sender<Instant>);
+
+impl MovableDeadline {
+    pub(crate) fn get(&self) -> Instant {
+        *self.0.borrow()
+    }
+
+    /// Leaves at least `time` from now on.
+    pub(crate) fn allow(&self, time: Duration) {
+        self.0.send_replace(self.get().max(Instant::now() + time));
+    }
+}
+
 /// Remembers the leader between requests.
 #[derive(Debug)]
 pub(crate) struct LeaderClient<'a> {
     options: &'a GlobalArgs,
-    deadline: Instant,
+    pub(crate) deadline: MovableDeadline,
     admin: Option<String>,
     /// The given endpoints, and those of the members that were found last. Empty until a node has answered.
     members: Vec<String>,
@@ -48,6 +64,7 @@ pub(crate) struct LeaderClient<'a> {
 
 impl<'a> LeaderClient<'a> {
     pub(crate) fn new(options: &'a GlobalArgs, deadline: Instant) -> Self {
+        let deadline = MovableDeadline(watch::Sender::new(deadline));
         Self { options, deadline, admin: None, members: Vec::new() }
     }
 
@@ -62,7 +79,7 @@ impl<'a> LeaderClient<'a> {
             [] => self.options.endpoints(),
             members => members.to_vec(),
         };
-        let topology = discover_leader(endpoints, failed, self.deadline).await?;
+        let topology = discover_leader(endpoints, failed, self.deadline.get()).await?;
         self.members = topology.all_endpoints(self.options.endpoints());
         topology.leader_admin().ok_or_else(|| no_leader("no node leads"))
     }
@@ -89,7 +106,7 @@ impl<'a> LeaderClient<'a> {
                 // If no node has ever answered, the endpoints are probably wrong.
                 Err(error) if self.members.is_empty() => return Err(unknown.unwrap_or(error)),
                 Err(error) => NextStep::Retry(error),
-                Ok(admin) => match send(AdminClient::new(&admin, self.deadline)).await {
+                Ok(admin) => match send(AdminClient::new(&admin, self.deadline.get())).await {
                     Ok(answer) => {
                         self.admin = Some(admin);
                         return Ok(answer);
@@ -117,7 +134,7 @@ impl<'a> LeaderClient<'a> {
                     if error.slug() == Slug::OutcomeUnknown {
                         unknown = Some(error.clone());
                     }
-                    if Instant::now() + pause >= self.deadline {
+                    if Instant::now() + pause >= self.deadline.get() {
                         return Err(unknown.unwrap_or(error));
                     }
                 }

@@ -66,6 +66,8 @@ slugs! {
     ModuleNotEverywhere = "module-not-everywhere",
     ModuleNotReady = "module-not-ready",
     ModuleDryRunUnfinished = "module-dry-run-unfinished",
+    ModuleCheckUnfinished = "module-check-unfinished",
+    ModulePauseTooLong = "module-pause-too-long",
     ModuleRejected = "module-rejected",
     ModuleStateVersion = "module-state-version",
     ModuleSuperseded = "module-superseded",

@@ -255,5 +255,6 @@ fn deploy_refuses_a_module_that_cannot_read_the_data() {
     assert_eq!(checked.status.code(), Some(6));
     dev.json(&["module", "rollback"]);
     assert!(deploy(8, &["--dry-run"]).status.success());
-    assert_eq!(dev.run(&["module", "rollback"]).status.code(), Some(6));
+    assert_eq!(dev.run(&["module", "rollback"]).status.code(), Some(1), "it would go forward");
+    assert_eq!(deploy(16, &[]).status.code(), Some(6));
 }

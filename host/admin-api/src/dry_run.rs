@@ -1,7 +1,7 @@
 //! The reports of a dry run, and of the check before an activation.
 
 use quorate_schema::Change;
-pub use quorate_upgrade::DataChange;
+pub use quorate_upgrade::{DataChange, split_row_version};
 use serde::{Deserialize, Serialize};
 
 use crate::text;
@@ -13,6 +13,17 @@ pub struct CheckReport {
     pub changes: Vec<Change>,
     /// Null if no data is kept, if the migration fails, or if the module has no function for the check.
     pub data: Option<DataCheckReport>,
+    /// Absent if the data was not checked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<ExpectedPause>,
+}
+
+/// The time for which commands will wait, as measured on a copy of the data.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpectedPause {
+    pub milliseconds: u64,
+    /// Log entries of the migration and of the filling of indexes.
+    pub steps: u32,
 }
 
 /// The result of a dry run.

@@ -1,5 +1,8 @@
 //! Stored modules, their activations, and their log.
 
+use std::fmt;
+
+pub use quorate_upgrade::background::{DuplicateRows, TableActivity, TableWork};
 use serde::{Deserialize, Serialize};
 
 use crate::text;
@@ -21,6 +24,12 @@ pub struct ModuleOverview {
     /// The running migration. Commands wait until it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<ModuleMigration>,
+    /// The check of the data that this node runs before an activation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<CheckProgress>,
+    /// The tables that convert rows or fill indexes while commands run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub background: Vec<TableActivity>,
     /// Activations, oldest first. The state keeps a limited number.
     pub history: Vec<ModuleActivation>,
     /// Stored modules, in order of hash.
@@ -40,6 +49,55 @@ pub struct ModuleMigration {
     pub step: u32,
     /// The migration failed or was aborted, and its writes are being undone.
     pub undoing: bool,
+    /// Number of steps that the check has needed. Only the node that ran the check knows it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<u32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckProgress {
+    /// Hash of the new module.
+    pub hash: String,
+    pub stage: CheckStage,
+    #[serde(with = "text")]
+    pub done: u64,
+    /// Null if the end of the stage is not known.
+    #[serde(with = "text::option")]
+    pub total: Option<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CheckStage {
+    /// The new module needs the end of the background work. Counts rows.
+    Waiting,
+    /// The activation runs on a copy. Counts steps.
+    Trying,
+    /// The new module reads the data. Counts rows and index entries.
+    Decoding,
+    /// Both modules read the rows. Counts those.
+    Comparing,
+    /// The same for the rows that commands have written meanwhile.
+    CatchingUp,
+    #[serde(untagged)]
+    Unknown(String),
+}
+
+impl fmt::Display for CheckProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (task, unit) = match &self.stage {
+            CheckStage::Waiting => ("waiting for the background work", "rows"),
+            CheckStage::Trying => ("trying the activation on a copy", "steps"),
+            CheckStage::Decoding => ("reading the data", "values"),
+            CheckStage::Comparing => ("comparing the rows", "rows"),
+            CheckStage::CatchingUp => ("checking the newest writes", "values"),
+            CheckStage::Unknown(name) => (name.as_str(), "values"),
+        };
+        match self.total {
+            Some(total) => write!(f, "{task}: {} of {total} {unit}", self.done),
+            None => write!(f, "{task}: {} {unit}", self.done),
+        }
+    }
 }
 
 /// An entry that activated a module.

@@ -17,6 +17,8 @@ pub struct DataCheck {
     pub unknown: BTreeSet<String>,
     /// The first value that the module cannot decode, or another reason why the check failed.
     pub error: Option<String>,
+    /// The error is a trap, which names no value.
+    pub has_trapped: bool,
     /// First key of the next part.
     pub next: Vec<u8>,
     /// The module has begun to prepare the data, but has not finished.
@@ -45,6 +47,7 @@ impl DataCheck {
         };
         added.unwrap_or_else(|trap| {
             self.error = Some(format!("the module trapped: {}", trap.slug()));
+            self.has_trapped = true;
             false
         })
     }

@@ -123,6 +123,6 @@ pub(crate) fn is_range_empty(state: &dyn StateView, (start, end): KeyRange) -> R
 }
 
 /// Returns the smallest key that is larger than `key`.
-pub(crate) fn key_after(key: &[u8]) -> Vec<u8> {
+pub fn key_after(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

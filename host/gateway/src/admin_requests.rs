@@ -21,6 +21,13 @@ impl Gateway {
             (AdminRequest::Sessions { filter, reply }, leader) => {
                 send_reply(reply, leader.map(|leader| leader.session_statuses(filter)));
             }
+            (AdminRequest::Hold { reply }, _) => self.begin_hold(reply),
+            (AdminRequest::Release { hold }, _) => {
+                self.holds.release(hold);
+            }
+            (AdminRequest::ProposeFirst { hold, operation, reply }, _) => {
+                self.end_hold_with(hold, *operation, reply);
+            }
             (AdminRequest::Propose { operation, reply }, Some(mut leader)) => {
                 leader.propose_for_admin(*operation, reply);
             }

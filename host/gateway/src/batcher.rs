@@ -109,6 +109,11 @@ impl Batcher {
         self.internal.push_back(QueuedOperation { operation, requester });
     }
 
+    /// Queues an operation before all others.
+    pub(super) fn push_first(&mut self, operation: Operation, requester: Requester) {
+        self.internal.push_front(QueuedOperation { operation, requester });
+    }
+
     pub(super) fn has_internal_room(&self) -> bool {
         self.internal.len() < INTERNAL_MAX
     }

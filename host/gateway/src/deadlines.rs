@@ -6,10 +6,10 @@ use quorate_core::entry::Operation;
 use quorate_core::query::DueTimer;
 use quorate_runtime::drive::Instant;
 
-use super::Gateway;
 use super::batcher::{INTERNAL_MAX, Requester};
 use super::leader::Leader;
 use super::reads::PendingRead;
+use super::{Gateway, Role};
 
 /// Interval at which the gateway looks for deadlines and timers.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -29,6 +29,21 @@ impl Gateway {
         self.batcher.is_serial = self.deps.reserve.is_tight();
         if let Some(mut leader) = self.leader() {
             leader.tick(now, late);
+        }
+    }
+
+    pub(super) fn background_pause_end(&self) -> Option<Instant> {
+        let Role::Leader(leader) = &self.role else { return None };
+        leader.timers.background.paused_until
+    }
+
+    /// Fires the next step of a module's background work without waiting for the tick.
+    pub(super) fn continue_background_work(&mut self) {
+        if self.background_pause_end().is_some_and(|end| self.deps.driver.now() >= end)
+            && let Some(mut leader) = self.leader()
+        {
+            leader.state.timers.background.paused_until = None;
+            leader.fire_timers();
         }
     }
 }
@@ -67,15 +82,18 @@ impl Leader<'_> {
     }
 
     pub(super) fn fire_timers(&mut self) {
-        let now_us = self.state.clock.now_us(self.deps.driver.now());
+        let now = self.deps.driver.now();
+        let now_us = self.state.clock.now_us(now);
         if !self.batcher.has_internal_room() || !self.state.timers.are_due(now_us) {
             return;
         }
         let view = self.deps.state.view();
-        let timers = match self.state.timers.start_firing(&*view, now_us, INTERNAL_MAX) {
-            Ok(timers) => timers,
-            Err(fault) => return self.deps.consensus.fail(fault),
-        };
+        let has_space = !self.lacks_space;
+        let timers =
+            match self.state.timers.start_firing(&*view, now, now_us, INTERNAL_MAX, has_space) {
+                Ok(timers) => timers,
+                Err(fault) => return self.deps.consensus.fail(fault),
+            };
         for DueTimer { due_us, name } in timers {
             let requester = Requester::Timer { due_us, name: name.clone() };
             self.batcher.push_internal(Operation::FireTimer { name, due_us }, requester);

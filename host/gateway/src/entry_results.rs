@@ -151,6 +151,8 @@ impl Clients {
 
 impl Leader<'_> {
     fn entry_applied(&mut self, requesters: Vec<Requester>, applied: &EntryResult) {
+        self.state.timers.background.has_commands |=
+            requesters.iter().any(|requester| matches!(requester, Requester::Command { .. }));
         for (requester, result) in requesters.into_iter().zip(&applied.results) {
             self.operation_completed(requester, applied.index, result);
         }
@@ -186,7 +188,9 @@ impl Leader<'_> {
             // An expired session is removed by an event of its entry. Any other session goes on, or is
             // proposed again at the next tick.
             Requester::Expiry { session } => self.state.sessions.expiry_ended(session),
-            Requester::Timer { due_us, name } => self.state.timers.completed(due_us, name),
+            Requester::Timer { due_us, name } => {
+                self.state.timers.completed(due_us, name, self.deps.driver.now())
+            }
             requester => self.clients.operation_completed(requester, index, result),
         }
     }
@@ -211,7 +215,9 @@ impl Leader<'_> {
                 self.state.sessions.acknowledgement_lost(session);
             }
             Requester::Expiry { session } => self.state.sessions.expiry_ended(session),
-            Requester::Timer { due_us, name } => self.state.timers.completed(due_us, name),
+            Requester::Timer { due_us, name } => {
+                self.state.timers.completed(due_us, name, self.deps.driver.now())
+            }
             requester => self.clients.refuse(requester, error),
         }
     }

@@ -37,6 +37,18 @@ pub(super) enum AdminRequest {
         operation: Box<Operation>,
         reply: ProposalReply,
     },
+    Hold {
+        reply: HoldReply,
+    },
+    Release {
+        hold: u64,
+    },
+    /// Also releases the hold.
+    ProposeFirst {
+        hold: u64,
+        operation: Box<Operation>,
+        reply: ProposalReply,
+    },
 }
 
 pub(super) enum SessionFilter {
@@ -46,6 +58,34 @@ pub(super) enum SessionFilter {
 
 pub(super) type CloseReply = oneshot::Sender<Result<(), CloseRefused>>;
 pub(super) type ProposalReply = oneshot::Sender<Result<Proposed, ProposalRefused>>;
+/// Gets the number of the hold.
+pub(super) type HoldReply = oneshot::Sender<Result<u64, ProposalRefused>>;
+
+/// While this exists, the leader proposes nothing, and the data does not change. Clients wait.
+#[derive(Debug)]
+pub struct ProposalHold {
+    number: u64,
+    gateway: GatewayHandle,
+}
+
+impl ProposalHold {
+    /// As [`GatewayHandle::propose`], but the operation is the next one in the log.
+    ///
+    /// # Errors
+    /// Also [`ProposalRefused::Busy`] if the hold has ended, because it took too long or the leader changed.
+    pub async fn propose(self, operation: Operation) -> Result<Proposed, ProposalRefused> {
+        let operation = Box::new(operation);
+        let request = |reply| AdminRequest::ProposeFirst { hold: self.number, operation, reply };
+        self.gateway.send_proposal(request).await
+    }
+}
+
+impl Drop for ProposalHold {
+    fn drop(&mut self) {
+        // If the queue is full, the hold ends by its time limit.
+        let _ = self.gateway.requests.try_send(AdminRequest::Release { hold: self.number });
+    }
+}
 
 /// Result of an administrator's operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -162,9 +202,28 @@ impl GatewayHandle {
     /// After [`ProposalRefused::Unknown`] the operation may take effect or not. Otherwise nothing
     /// has changed. Not cancel-safe: the operation may be applied nevertheless.
     pub async fn propose(&self, operation: Operation) -> Result<Proposed, ProposalRefused> {
-        let (reply, response) = oneshot::channel();
         let operation = Box::new(operation);
-        let sent = self.requests.send(AdminRequest::Propose { operation, reply }).await;
+        self.send_proposal(|reply| AdminRequest::Propose { operation, reply }).await
+    }
+
+    /// Stops proposing, and returns when all proposed entries have been applied.
+    ///
+    /// # Errors
+    /// If this node does not lead, or if the entries take too long.
+    pub async fn hold(&self) -> Result<ProposalHold, ProposalRefused> {
+        let (reply, response) = oneshot::channel();
+        let sent = self.requests.send(AdminRequest::Hold { reply }).await;
+        sent.map_err(|_| ProposalRefused::NotLeader)?;
+        let number = response.await.unwrap_or(Err(ProposalRefused::NotLeader))?;
+        Ok(ProposalHold { number, gateway: self.clone() })
+    }
+
+    async fn send_proposal(
+        &self,
+        request: impl FnOnce(ProposalReply) -> AdminRequest,
+    ) -> Result<Proposed, ProposalRefused> {
+        let (reply, response) = oneshot::channel();
+        let sent = self.requests.send(request(reply)).await;
         // A gateway that has ended does not lead.
         sent.map_err(|_| ProposalRefused::NotLeader)?;
         response.await.unwrap_or(Err(ProposalRefused::Unknown))

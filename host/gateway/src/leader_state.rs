@@ -3,12 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use quorate_core::keys::TimerEvent;
 use quorate_core::query::{self, DueTimer, SessionSummary};
 use quorate_core::state::{Fault, StateView};
 use quorate_protocol::SessionId;
 use quorate_runtime::drive::Instant;
 use quorate_zmtp::RateLimit;
 
+use super::background_pace::BackgroundPace;
 use super::keyed_commands::KeyExpiry;
 use super::replicated_clock::ReplicatedClock;
 use super::sessions::Sessions;
@@ -59,6 +61,7 @@ impl LeaderState {
                 next_due_us: loaded.next_timer_us,
                 has_backlog: false,
                 firing: BTreeSet::new(),
+                background: BackgroundPace::default(),
             },
             key_expiry: KeyExpiry::new(now),
             known_level: 0,
@@ -77,6 +80,7 @@ pub(super) struct Timers {
     pub(super) has_backlog: bool,
     /// Due time and name of timers that are proposed and not applied yet.
     firing: BTreeSet<(u64, Vec<u8>)>,
+    pub(super) background: BackgroundPace,
 }
 
 impl Timers {
@@ -89,12 +93,14 @@ impl Timers {
         self.next_due_us.is_some_and(|due_us| due_us <= now_us)
     }
 
-    /// Returns at most `count` timers that must be proposed now.
+    /// Returns at most `count` timers that must be proposed now. `has_space` is false if the data must not grow.
     pub(super) fn start_firing(
         &mut self,
         state: &dyn StateView,
+        now: Instant,
         now_us: u64,
         count: usize,
+        has_space: bool,
     ) -> Result<Vec<DueTimer>, Fault> {
         if query::migration(state)?.is_some_and(|migration| migration.holds_events()) {
             // The timers stay due until the migration has ended.
@@ -105,13 +111,23 @@ impl Timers {
         let mut due = query::due_timers(state, now_us, count)?;
         self.has_backlog = due.len() == count;
         self.next_due_us = query::next_timer(state)?;
+        due.retain(|timer| {
+            !is_background(&timer.name) || (has_space && self.background.try_begin(now))
+        });
         due.retain(|timer| self.firing.insert((timer.due_us, timer.name.clone())));
         Ok(due)
     }
 
     /// A proposed timer was applied, or is lost. The next tick looks up which timers are due now.
-    pub(super) fn completed(&mut self, due_us: u64, name: Vec<u8>) {
+    pub(super) fn completed(&mut self, due_us: u64, name: Vec<u8>, now: Instant) {
+        if is_background(&name) {
+            self.background.step_ended(now);
+        }
         self.firing.remove(&(due_us, name));
         self.next_due_us = Some(0);
     }
+}
+
+fn is_background(timer_name: &[u8]) -> bool {
+    TimerEvent::from_name(timer_name).is_some_and(TimerEvent::is_background)
 }

@@ -30,6 +30,7 @@ use crate::module_queries::Queries;
 
 pub mod acting_for;
 mod admin_requests;
+mod background_pace;
 mod batcher;
 pub mod channels;
 mod client_messages;
@@ -42,6 +43,7 @@ mod entry_results;
 pub mod function_metrics;
 pub mod genesis;
 mod handle;
+mod hold;
 mod keyed_commands;
 mod leader;
 mod leader_state;
@@ -72,8 +74,10 @@ use connections::Connections;
 use deadlines::TICK;
 use entry_results::CompletedEntry;
 pub use handle::{
-    AdminRequests, CloseRefused, GatewayHandle, InFlight, ProposalRefused, Proposed, SessionStatus,
+    AdminRequests, CloseRefused, GatewayHandle, InFlight, ProposalHold, ProposalRefused, Proposed,
+    SessionStatus,
 };
+use hold::Holds;
 use leader::Leader;
 use leader_state::LeaderState;
 use query_scheduler::QueryScheduler;
@@ -150,6 +154,7 @@ pub struct Gateway {
     announced: Topology,
     clients: Clients,
     batcher: Batcher,
+    holds: Holds,
     /// Proposed entries. They complete in the order of the log, so each client gets its responses
     /// in order.
     entries: FuturesOrdered<BoxFuture<'static, CompletedEntry>>,
@@ -197,6 +202,7 @@ impl Gateway {
                 revoked: RevokedKeys::default(),
             },
             batcher: Batcher::default(),
+            holds: Holds::default(),
             entries: FuturesOrdered::new(),
             reads: Reads::default(),
             queries: QueryScheduler::default(),
@@ -224,7 +230,8 @@ impl Gateway {
         let mut consistency = self.deps.apply_status.consistency_checks().status();
         self.leadership_changed();
         loop {
-            let next_tick = self.next_tick;
+            let wake_at =
+                self.background_pause_end().map_or(self.next_tick, |end| end.min(self.next_tick));
             let waits_for_flush = self.batcher.is_ready() && self.deps.state.is_at_capacity();
             tokio::select! {
                 biased;
@@ -261,13 +268,15 @@ impl Gateway {
                 }
                 // Fails if the store has failed. The node then stops elsewhere.
                 Ok(()) = self.deps.state.wait_for_capacity(), if waits_for_flush => {}
-                () = tokio::time::sleep_until(next_tick) => {}
+                () = tokio::time::sleep_until(wake_at) => {}
             }
             // Check the time after every event: a busy node may never reach the last branch.
             if self.deps.driver.now() >= self.next_tick {
                 self.handle_events(&mut events);
                 self.tick();
             }
+            self.continue_background_work();
+            self.follow_hold();
             self.end_waits();
             self.start_reads();
             self.propose().await;

@@ -12,6 +12,7 @@ impl Gateway {
     /// Proposes queued operations, unless enough entries are in flight or the memtable is full.
     pub(super) async fn propose(&mut self) {
         while let Role::Leader(leader) = &self.role
+            && !self.holds.is_held()
             && !self.deps.state.is_at_capacity()
             && let Some(batch) = self.batcher.next_entry(self.lacks_space)
         {

@@ -74,6 +74,7 @@ impl Gateway {
         tracing::info!(term, leader, "no longer serves as the leader");
         self.role = Role::Follower;
         self.is_serving.send_replace(false);
+        self.holds.end();
         for requester in self.batcher.clear() {
             self.clients.refuse(requester, &ProposeError::NotLeader);
         }

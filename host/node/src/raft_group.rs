@@ -139,6 +139,8 @@ impl RaftGroup {
             gateway: gateway_handle.clone(),
             state: node.state.clone(),
             log: node.log.clone(),
+            disk: Arc::clone(&node.disk),
+            reserve: node.reserve.clone(),
             skips: node.skips.clone(),
             apply_status: Arc::clone(&node.apply_status),
             engine: Arc::clone(&engine),

@@ -400,6 +400,8 @@ metrics! {
         "Activations of a module, including failed ones";
     module_activation_duration: Histogram = seconds(), "module_activation_duration_seconds",
         "Time to apply an entry that activates a module, including its migration";
+    module_background_rows: Gauge = Gauge::default(), "module_background_rows",
+        "Rows that the module must still convert or add to a staged index. 0 only if this work has ended";
     module_traps: Family<TrapCode, Counter> = Family::default(), "module_traps",
         "Calls of the module that trapped";
     module_hook_failures: Counter = Counter::default(), "module_hook_failures",

@@ -14,6 +14,7 @@ pub mod marker_file;
 pub mod memory_disk;
 mod redb_file;
 pub mod reserve;
+pub mod scratch_file;
 pub mod segment;
 pub mod skips;
 pub mod state;

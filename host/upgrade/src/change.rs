@@ -68,6 +68,10 @@ pub(crate) enum Cause {
     },
     /// It writes other bytes than it has read, or cannot read them.
     Bytes,
+    /// It traps while it reads and writes the rows.
+    Uncompared,
+    /// It would upgrade rows that are not older than this version.
+    LateUpgrade(u32),
 }
 
 impl Cause {
@@ -100,6 +104,10 @@ impl Cause {
             Self::Meaning { was, is } => format!("the type changes from {was} to {is}"),
             Self::Value { was, is } => format!("{was} would be read as {is}"),
             Self::Bytes => "the new module does not read the value as it was written".into(),
+            Self::Uncompared => "the new module fails when it reads and writes the rows".into(),
+            Self::LateUpgrade(version) => {
+                format!("the upgrade to version {version} would convert rows that are not older")
+            }
         }
     }
 }
@@ -139,6 +147,9 @@ impl Finding {
                 format!("read it with the old type, and keep it. To give it up, add {drop}")
             }
             (Cause::Leftover, _) => "use another name, or delete this data in a migration".into(),
+            (Cause::LateUpgrade(_), _) => {
+                "give a new upgrade a new state version, and let migrations write through the table itself".into()
+            }
             (Cause::Undefined, _) => "if null is wrong there, replace it in a migration".into(),
             (Cause::Moved(_), Some((alias, ..))) => {
                 format!(

@@ -13,6 +13,11 @@ pub(crate) struct Description {
     /// The module ignores timers of other kinds than those in `collections`.
     #[serde(default)]
     pub(crate) lists_timers: bool,
+    /// The module refuses a migration that would leave out another one.
+    #[serde(default)]
+    pub(crate) refuses_jumps: bool,
+    /// From this state version on, only upgrades of rows lead to the module's own one.
+    pub(crate) upgrades_from: Option<u32>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -27,6 +32,17 @@ pub(crate) struct Collection {
     pub(crate) codec: String,
     #[serde(default)]
     pub(crate) value: Type,
+    /// The version in which rows are written, unless it is 1.
+    version: Option<u32>,
+    #[serde(default)]
+    upgrades: Vec<RowUpgrade>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct RowUpgrade {
+    pub(crate) version: u32,
+    /// The type of the rows that it reads.
+    old: Type,
 }
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -60,6 +76,25 @@ impl Description {
 }
 
 impl Collection {
+    /// Returns a collection of a module that does not describe its types.
+    pub(crate) fn guessed(name: String, kind: &str) -> Self {
+        Self { name, kind: kind.to_owned(), ..Self::default() }
+    }
+
+    pub(crate) fn version(&self) -> u32 {
+        self.version.unwrap_or(1)
+    }
+
+    /// Returns the type with which the module reads the rows that `other` writes.
+    pub(crate) fn type_for(&self, other: &Self) -> &Type {
+        self.upgrade_for(other).map_or(&self.value, |upgrade| &upgrade.old)
+    }
+
+    /// Returns the first upgrade that the rows of `other` need.
+    pub(crate) fn upgrade_for(&self, other: &Self) -> Option<&RowUpgrade> {
+        self.upgrades.iter().find(|upgrade| upgrade.version > other.version())
+    }
+
     pub(crate) fn is_timers(&self) -> bool {
         self.kind == "timers"
     }
@@ -91,12 +126,5 @@ impl Type {
             }
             Self::Scalar(_) => {}
         }
-    }
-
-    /// Returns false if the module could not describe a part of the type.
-    pub(crate) fn is_known(&self) -> bool {
-        let mut is_known = true;
-        self.walk("", &mut |_, part| is_known &= !part.is("any"));
-        is_known
     }
 }

@@ -70,8 +70,17 @@ pub(crate) fn batch(
 ) -> Result<Vec<Entry>, Fault> {
     let start =
         previous.last().map_or_else(|| prefix.to_vec(), |(key, _)| [key, &[0][..]].concat());
+    batch_from(state, prefix, &start)
+}
+
+/// Returns the first entries with `prefix`, from the key `start` on.
+pub(crate) fn batch_from(
+    state: &dyn StateView,
+    prefix: &[u8],
+    start: &[u8],
+) -> Result<Vec<Entry>, Fault> {
     let (mut entries, mut bytes) = (Vec::new(), 0);
-    scan(state, prefix, &start, |key, value| {
+    scan(state, prefix, start, |key, value| {
         entries.push((key.to_vec(), value.clone()));
         bytes += value.len();
         let is_full = entries.len() == BATCH_ENTRIES_MAX || bytes >= BATCH_BYTES_MAX;

@@ -4,22 +4,27 @@
 //! Both modules describe what they store. Their collections, keys and `types` show a changed meaning, however
 //! large the data is. Then both decode the `rows` and encode them again. That shows whether a removed field has
 //! values, and covers what a module cannot describe. Entries that a migration has written have the new types, so
-//! they are only searched for fields that it has forgotten.
+//! they are only searched for fields that it has forgotten. So are the rows that an upgrade converts.
 //!
 //! This crate is internal: its API may change in any release.
 
+pub mod background;
 mod change;
 mod description;
 mod entries;
+mod json;
+mod moved_values;
+mod omitted_fields;
 mod rows;
 mod types;
+mod unused_fields;
 mod values;
 mod version;
 
-use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use quorate_core::module::{ModuleHash, ModuleLimits, Modules};
+use quorate_core::context::MODULE_DATA;
+use quorate_core::module::{Manifest, ModuleHash, ModuleLimits, Modules};
 use quorate_core::state::{Fault, StateView};
 use quorate_core::{query, stored_modules};
 
@@ -27,7 +32,8 @@ use change::{Cause, Finding};
 pub use change::{DataChange, unreadable_hint};
 use description::Collection;
 use entries::Entry;
-use rows::RowComparison;
+pub use json::split_row_version;
+use rows::{RowComparison, RowFindings};
 use version::Version;
 
 /// An activation that keeps the data, and has run on a copy of the state.
@@ -42,8 +48,11 @@ pub struct Upgrade<'a> {
     pub after: &'a dyn StateView,
     /// Returns true for the keys of the state that the activation has written.
     pub is_written: &'a dyn Fn(&[u8]) -> bool,
-    /// Once this returns false, only the first rows of each remaining collection are compared.
-    pub has_time: &'a dyn Fn() -> bool,
+    /// If set, only the rows that a scan of this view shows are compared. The types are compared anyway.
+    pub changed: Option<&'a dyn StateView>,
+    /// Gets the number of rows that were just compared. Once it returns false, only the first rows of each remaining
+    /// collection are compared.
+    pub goes_on: &'a dyn Fn(usize) -> bool,
 }
 
 #[derive(Debug, Default)]
@@ -54,6 +63,8 @@ pub struct Comparison {
     pub warnings: Vec<String>,
     /// True if rows were left out that may have lost values.
     pub is_unfinished: bool,
+    /// True if a migration of the author runs. Otherwise the activation leaves all rows as they are.
+    pub migrates: bool,
 }
 
 impl Upgrade<'_> {
@@ -61,6 +72,26 @@ impl Upgrade<'_> {
     pub fn unreadable_hint(&self) -> Result<&'static str, Fault> {
         let new = Version::new(self.modules, self.new, self.limits)?;
         Ok(unreadable_hint(&new.description.language))
+    }
+
+    /// Returns the row at which the new module's check of the data traps, among the first from the key `start` on.
+    pub fn trapping_row(&self, start: &[u8]) -> Result<Option<String>, Fault> {
+        let new = Version::new(self.modules, self.new, self.limits)?;
+        let start = [&[MODULE_DATA], start].concat();
+        for (key, value) in entries::batch_from(self.after, &[MODULE_DATA], &start)? {
+            let mut collections = new.description.collections.iter();
+            let Some(collection) = collections.find(|it| key.starts_with(&it.rows_prefix())) else {
+                continue;
+            };
+            if !collection.is_derived() && new.rewrite(collection, [&*value].into_iter())?.is_none()
+            {
+                let shown = new.show_key(collection, &key[collection.rows_prefix().len()..])?;
+                return Ok(
+                    shown.map(|shown| format!("in {}, at the key {}", collection.name, shown.text))
+                );
+            }
+        }
+        Ok(None)
     }
 
     /// Compares the active module of `before` with the new one.
@@ -76,18 +107,29 @@ impl Upgrade<'_> {
             Some(migration) => Some(migration.next),
             None => query::active_module(self.after)?,
         };
-        let direction =
-            next.map(|it| it.manifest.state_version.cmp(&active.manifest.state_version));
+        let next = next.map_or_else(|| active.manifest.clone(), |next| next.manifest);
+        let direction = next.state_version.cmp(&active.manifest.state_version);
         // Without a migration, the writes are those of a module that has read the data with its own types.
-        let upgrade = if direction.is_some_and(Ordering::is_ne) {
+        let upgrade = if direction.is_ne() {
             *self
         } else {
             Upgrade { after: self.before, is_written: &|_| false, ..*self }
         };
         let mut old = Version::new(self.modules, active.hash, self.limits)?;
         let mut new = Version::new(self.modules, self.new, self.limits)?;
+        let is_upgraded = new.description.upgrades_from.is_some_and(|oldest| {
+            (oldest..next.state_version).contains(&active.manifest.state_version)
+        });
+        let migrates = direction.is_ne() && !is_upgraded;
+        let migrating =
+            if next.migrates_from.contains(&active.manifest.state_version) { &new } else { &old };
+        let jump =
+            jump_warning(&active.manifest, &next).filter(|_| !migrating.description.refuses_jumps);
+        let warnings = Vec::from_iter(jump);
         match (old.is_described, new.is_described) {
-            (false, false) => return Ok(Comparison::default()),
+            (false, false) => {
+                return Ok(Comparison { warnings, migrates, ..Comparison::default() });
+            }
             (false, true) => upgrade.guess_collections(&mut old, &new)?,
             (true, false) => upgrade.guess_collections(&mut new, &old)?,
             (true, true) => {}
@@ -100,9 +142,12 @@ impl Upgrade<'_> {
             new: &new,
             is_rollback: activations(self.new) > 0,
             follows_rollback: activations(active.hash) > 1,
-            migrates_up: direction.is_some_and(Ordering::is_gt),
+            migrates_up: direction.is_gt(),
+            old_state_version: active.manifest.state_version,
         };
-        pair.compare()
+        let mut comparison = Comparison { migrates, ..pair.compare()? };
+        comparison.warnings.extend(warnings);
+        Ok(comparison)
     }
 
     /// Lists the collections with data that a module without a description knows.
@@ -112,7 +157,7 @@ impl Upgrade<'_> {
         other: &Version<'_>,
     ) -> Result<(), Fault> {
         for name in entries::names(self.after, false)? {
-            let mut collection = Collection { name, ..Collection::default() };
+            let mut collection = Collection::guessed(name, "");
             let Some(entry) = entries::first(self.after, &collection.prefix())? else { continue };
             let is_new = module.hash == self.new;
             // A module without the check may use any collection, so nothing counts as removed.
@@ -128,13 +173,27 @@ impl Upgrade<'_> {
             let is_of_jobs =
                 other.description.find(&name, false).is_some_and(|it| it.kind == "jobs");
             if !is_of_jobs && (other.description.lists_timers || module.hash == self.new) {
-                let timers =
-                    Collection { name, kind: "timers".to_owned(), ..Collection::default() };
-                module.description.collections.push(timers);
+                module.description.collections.push(Collection::guessed(name, "timers"));
             }
         }
         Ok(())
     }
+}
+
+/// Only one migration runs. An older library cannot say whether it does the work of the others.
+fn jump_warning(active: &Manifest, next: &Manifest) -> Option<String> {
+    let from = active.state_version;
+    let to = next.state_version;
+    let others = if next.migrates_from.contains(&from) {
+        &next.migrates_from
+    } else {
+        &active.migrates_down_to
+    };
+    let skipped =
+        others.iter().find(|version| from.min(to) < **version && **version < from.max(to))?;
+    Some(format!(
+        "the migration of state version {skipped} does not run: one migration must take the data from version {from} to {to}"
+    ))
 }
 
 /// The two versions of an [`Upgrade`].
@@ -146,6 +205,7 @@ struct Pair<'a> {
     /// The active module came back by a rollback, which left the data of its successor.
     follows_rollback: bool,
     migrates_up: bool,
+    old_state_version: u32,
 }
 
 impl Pair<'_> {
@@ -168,11 +228,15 @@ impl Pair<'_> {
         }
         unsettled.sort_by_key(|(.., suspects)| suspects.is_empty());
         let mut unfinished = Vec::new();
+        let mut warnings = Vec::new();
         for (old, new, suspects) in unsettled {
-            let (changed, is_finished) = RowComparison::new(self, old, new).run()?;
+            let RowFindings { found: changed, is_finished, unknown_defaults } =
+                RowComparison::new(self, old, new).run()?;
             found.extend(changed);
-            let is_same = old.is_some_and(|old| old.value == new.value && new.value.is_known());
-            if !is_finished && !is_same {
+            let warn =
+                |place| format!("rows leave out {place}, and its default could not be compared");
+            warnings.extend(unknown_defaults.iter().map(warn));
+            if !is_finished {
                 found.extend(suspects);
                 unfinished.push(new.name.as_str());
             }
@@ -183,7 +247,7 @@ impl Pair<'_> {
         let explain = |it: &Finding| it.explain(&self.new.description.language, self.is_rollback);
         let is_expected = |it: &mut Finding| it.cause == Cause::Leftover && self.follows_rollback;
         let expected = found.extract_if(.., is_expected).map(|it| explain(&it).to_string());
-        let mut warnings: Vec<_> = expected.collect();
+        warnings.extend(expected);
         if !unfinished.is_empty() {
             let names = unfinished.join(", ");
             warnings.push(format!("only some rows were searched for lost values in: {names}"));
@@ -196,6 +260,7 @@ impl Pair<'_> {
             changes: found.iter().map(explain).collect(),
             warnings,
             is_unfinished: !unfinished.is_empty(),
+            migrates: false,
         })
     }
 
@@ -268,6 +333,10 @@ impl Pair<'_> {
         }
         if kept(prefix)?.is_some() {
             found.extend(compare_value(old, new));
+            // The active module has written its rows after that version.
+            let late =
+                new.upgrade_for(old).filter(|upgrade| upgrade.version <= self.old_state_version);
+            found.extend(late.map(|upgrade| Cause::LateUpgrade(upgrade.version).at(&new.name)));
         }
         Ok(found)
     }
@@ -323,5 +392,5 @@ fn compare_value(old: &Collection, new: &Collection) -> Vec<Finding> {
             Cause::Meaning { was: old.codec.clone(), is: new.codec.clone() }.at(&new.name),
         ];
     }
-    types::compare(&new.codec, &old.value, &new.value, &new.name)
+    types::compare(&new.codec, old.type_for(new), new.type_for(old), &new.name)
 }

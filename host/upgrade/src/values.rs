@@ -6,6 +6,7 @@ use serde_json::{Map, Number, Value};
 
 use crate::change::{Cause, Finding};
 use crate::description::Type;
+use crate::json::to_text;
 
 /// Characters of a value that a message shows.
 const SHOWN_CHARS_MAX: usize = 40;
@@ -57,6 +58,15 @@ impl<'a> ValueComparison<'a> {
         format!("{place}.{}", if self.maps.contains(place) { "*" } else { name })
     }
 
+    pub(crate) fn is_map(&self, place: &str) -> bool {
+        self.maps.contains(place)
+    }
+
+    /// Returns true if the new type has this place.
+    pub(crate) fn is_known(&self, place: &str) -> bool {
+        self.known.contains(place)
+    }
+
     /// Returns the parts of `was` that `is` lacks or has changed. `back` is `is` as the active module would
     /// write it, or null: a field that comes back is a default, and not lost.
     pub(crate) fn compare(&self, [was, is, back]: [&Value; 3], place: &str) -> Vec<Finding> {
@@ -97,15 +107,16 @@ impl<'a> ValueComparison<'a> {
     }
 
     /// Returns the fields of `was` whose values a migration has not carried into `is`. A field counts as
-    /// carried if another one has gained its value, or if there is a new field for each one that is gone.
+    /// carried if another one has gained its value, if there is a new field for each one that is gone, or if
+    /// `is_excused` says so.
     pub(crate) fn forgotten(
         &self,
         was: &Value,
         is: &Value,
         place: &str,
-        is_dropped: &dyn Fn(&Finding) -> bool,
+        is_excused: &dyn Fn(&str, &Value) -> bool,
     ) -> Vec<Finding> {
-        let inner = |was, is, place: &str| self.forgotten(was, is, place, is_dropped);
+        let inner = |was, is, place: &str| self.forgotten(was, is, place, is_excused);
         let (fields, others) = match (was, is) {
             (Value::Object(was), Value::Object(is)) => (was, is),
             (Value::Array(was), Value::Array(is)) if was.len() == is.len() => {
@@ -122,10 +133,12 @@ impl<'a> ValueComparison<'a> {
                 found.extend(inner(value, &is[name], &inside));
             } else if let Some((name, _)) = changed.clone().find(|(_, it)| contains(it, value)) {
                 receivers.insert(name);
+            } else if is_excused(&inside, value) {
+                continue;
             } else if others.contains_key(name) {
                 found.push(Cause::Forgotten.at(&inside));
             } else if !is_zero(value) {
-                gone.extend(Some(Cause::Forgotten.at(&inside)).filter(|it| !is_dropped(it)));
+                gone.push(Cause::Forgotten.at(&inside));
             }
         }
         let new =
@@ -205,7 +218,7 @@ fn contains(whole: &Value, part: &Value) -> bool {
     }
 }
 
-fn is_zero(value: &Value) -> bool {
+pub(crate) fn is_zero(value: &Value) -> bool {
     *value == false || *value == "" || value.as_f64() == Some(0.0)
 }
 
@@ -220,8 +233,8 @@ fn is_same_number(one: &Number, other: &Number) -> bool {
     }
 }
 
-fn shown(value: &Value) -> String {
-    let text = value.to_string();
+pub(crate) fn shown(value: &Value) -> String {
+    let text = to_text(value);
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
         None => text,

@@ -81,6 +81,15 @@ impl<'a> Version<'a> {
         Ok((0..count).map(|_| next()).collect())
     }
 
+    /// As [`Version::rewrite`]. Returns `None` if the module cannot read the value.
+    pub(crate) fn rewrite_one(
+        &self,
+        collection: &Collection,
+        value: &[u8],
+    ) -> Result<Option<Vec<u8>>, Fault> {
+        Ok(self.rewrite(collection, [value].into_iter())?.and_then(|mut values| values.pop()?))
+    }
+
     /// `key` follows the prefix of the collection's rows. Returns `None` if the module cannot decode it.
     pub(crate) fn show_key(
         &self,

@@ -20,7 +20,7 @@ use quorate_core::result::{OperationResult, Response};
 use quorate_core::stored_modules::hash_of;
 use quorate_guest::__private::placed_argument;
 use quorate_guest::native::ExportedModule;
-use quorate_upgrade::Upgrade;
+use quorate_upgrade::{Upgrade, background};
 
 use super::{SimMachine, SimResult, clients, failure_of};
 use crate::builder;
@@ -28,6 +28,10 @@ use crate::failure::{Failure, Problem, StartError};
 use crate::native::manifest_of;
 use crate::recorder::InstanceMode;
 use crate::services::STARTING;
+
+/// Further chunks of a module share the last entry. The time and the random numbers of a test depend on the number of
+/// entries, and should not change when a new library makes a large module a little larger.
+const UPLOAD_ENTRIES_MAX: u32 = 10;
 
 impl SimMachine {
     /// Initializes the cluster: sets the limits, activates the first module, and starts to accept
@@ -94,10 +98,33 @@ impl SimMachine {
     /// Upgrades the module as a cluster does: checks the new module, migrates the data, and
     /// activates the module. To go back to an older module, upgrade to it.
     ///
+    /// The rows of a table are converted, and its staged indexes are filled, as time [advances](SimMachine::advance).
+    /// If the new module needs the end of that work, this function completes it first.
+    ///
     /// # Errors
     /// [`StartError::NotActivated`]. The old module stays active, and its data is unchanged.
     /// [`StartError::LosesData`] likewise. [`Problem::UnreadableData`] if the new module cannot decode all values.
     pub fn upgrade(&mut self, code: &[u8], argument: &[u8]) -> Result<(), StartError> {
+        match self.try_upgrade(code, argument) {
+            Err(StartError::NotActivated { why, .. }) if background::is_too_early(&why) => {
+                self.finish_background_work()?;
+                self.try_upgrade(code, argument)
+            }
+            result => result,
+        }
+    }
+
+    /// Runs the steps of the background work, until they end or fail.
+    fn finish_background_work(&mut self) -> Result<(), Problem> {
+        while let Some(timer) =
+            background::timers(&*self.state)?.into_iter().find(|timer| !timer.has_failed)
+        {
+            self.fire(timer.due_us, timer.name)?;
+        }
+        Ok(())
+    }
+
+    fn try_upgrade(&mut self, code: &[u8], argument: &[u8]) -> Result<(), StartError> {
         let before = Arc::clone(&self.state);
         let is_stored = before.0.contains_key(&keys::module(hash_of(code)));
         let clients = self.clients.clone();
@@ -144,11 +171,16 @@ impl SimMachine {
             before,
             after: &*self.state,
             is_written: &|key| written.contains(key),
-            has_time: &|| true,
+            changed: None,
+            goes_on: &|_| true,
         };
         let compared = match self.decode_data()? {
-            Some(error) => Err(format!("{error}\n  hint: {}", upgrade.unreadable_hint()?)),
-            None => Ok(upgrade.compare()?),
+            DataCheck { error: Some(error), next, has_trapped, .. } => {
+                let row = if has_trapped { upgrade.trapping_row(&next)? } else { None };
+                let row = row.map(|row| format!(", {row}")).unwrap_or_default();
+                Err(format!("{error}{row}\n  hint: {}", upgrade.unreadable_hint()?))
+            }
+            _ => Ok(upgrade.compare()?),
         };
         // A module of an earlier release may trap at these calls.
         self.library.take_notes();
@@ -158,8 +190,8 @@ impl SimMachine {
         if lines.is_empty() { Ok(()) } else { Err(StartError::LosesData(lines)) }
     }
 
-    /// Lets the active module decode its data, as a dry run does. Returns its error.
-    fn decode_data(&self) -> Result<Option<String>, Problem> {
+    /// Lets the active module decode its data, as a dry run does.
+    fn decode_data(&self) -> Result<DataCheck, Problem> {
         let mut check = DataCheck::default();
         let (export, fuel) = (Export::CheckData, self.limits.module.fuel_per_command);
         loop {
@@ -168,7 +200,7 @@ impl SimMachine {
             let outcome = call.map_or(Err(Trap::NoSuchExport), |call| call.outcome);
             // A module may leave out the check.
             if outcome == Err(Trap::NoSuchExport) || !check.add(outcome) {
-                return Ok(check.error);
+                return Ok(check);
             }
         }
     }
@@ -200,9 +232,16 @@ impl SimMachine {
             code => code.chunks(CHUNK_BYTES_MAX).collect(),
         };
         let total = u32::try_from(chunks.len()).expect("a module is limited in bytes");
-        for (number, bytes) in (0..).zip(chunks) {
-            let chunk = Operation::ModuleChunk { hash, number, total, bytes: bytes.to_vec() };
-            match self.apply(chunk)?.result() {
+        let chunk = |(number, bytes): (u32, &[u8])| Operation::ModuleChunk {
+            hash,
+            number,
+            total,
+            bytes: bytes.to_vec(),
+        };
+        let mut chunks = (0..).zip(chunks).map(chunk);
+        for entry in 1..=total.min(UPLOAD_ENTRIES_MAX) {
+            let count = if entry < UPLOAD_ENTRIES_MAX { 1 } else { usize::MAX };
+            match self.apply_entry(chunks.by_ref().take(count).collect(), &[])?.result() {
                 OperationResult::Stored => {}
                 other => return Err(clients::unexpected("a chunk", &other).into()),
             }

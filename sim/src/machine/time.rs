@@ -62,7 +62,7 @@ impl SimMachine {
         Ok(())
     }
 
-    fn fire(&mut self, due_us: u64, name: Vec<u8>) -> Result<(), Problem> {
+    pub(super) fn fire(&mut self, due_us: u64, name: Vec<u8>) -> Result<(), Problem> {
         let mut done = self.apply(Operation::FireTimer { name, due_us })?;
         match done.result() {
             OperationResult::Fired => Ok(()),

@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/clients.js",
     "pages/data.js",
     "pages/dry-run.js",
+    "pages/module-progress.js",
     "pages/functions.js",
     "pages/limits.js",
     "pages/logs.js",

@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal as _};
 
 use clap::Args;
-use quorate_admin_api::data::{ModuleData as _, collection_of, collection_prefix};
-use quorate_admin_api::{Entry, ValueFormat};
+use quorate_admin_api::data::{ModuleData as _, collection_of, collection_prefix, show_value};
+use quorate_admin_api::{Entry, ValueFormat, split_row_version};
 use quorate_core::state::Visit;
 use serde_json::json;
 
@@ -67,10 +67,15 @@ pub(super) async fn run(args: &DataExportArgs, options: &GlobalArgs) -> Result {
     Ok(Exit::OK)
 }
 
-/// Embeds stored JSON only if it is printed byte for byte. Other JSON becomes `text`.
+/// Embeds stored JSON only if it is printed byte for byte. Other JSON becomes `text`. The version of
+/// an upgraded row gets a field of its own.
 fn line(Entry { collection, key, format, value, .. }: &Entry) -> String {
+    let (version, json) = split_row_version(value.as_bytes());
+    let (row_format, json) = show_value(json);
+    let is_exact_json = row_format == ValueFormat::Json && one_line(json.trim()) == *json;
     let value = match format {
-        ValueFormat::Json if one_line(value.trim()) == *value => format!(r#""json":{value}"#),
+        ValueFormat::Json if is_exact_json => format!(r#""json":{value}"#),
+        ValueFormat::Text if is_exact_json => format!(r#""version":{version},"json":{json}"#),
         ValueFormat::Hex => format!(r#""hex":"{value}""#),
         _ => format!(r#""text":{}"#, json!(value)),
     };
@@ -86,6 +91,8 @@ mod tests {
         for (value, field) in [
             (&br#"{"b": 18446744073709551616}"#[..], r#""json":{"b": 18446744073709551616}"#),
             (b"[1,\n2]", r#""text":"[1,\n2]""#),
+            (br#"v2 {"a":1}"#, r#""version":2,"json":{"a":1}"#),
+            (b"v2 text", r#""text":"v2 text""#),
             (b" 1", r#""text":" 1""#),
             (b"", r#""text":"""#),
             (b"\0\xff", r#""hex":"00ff""#),

@@ -40,6 +40,7 @@ const ACTIVATION: ActivationArgs = ActivationArgs {
     break_clients: true,
     accept: Vec::new(),
     skip_data_check: false,
+    max_pause: Some(Duration::MAX),
 };
 
 /// The sources of a module, in any language.

@@ -1,11 +1,13 @@
 //! `quorate module list`: the active module, earlier ones, and other stored modules.
 
-use quorate_admin_api::{KeptModule, ModuleActivation, ModuleMigration, ModuleOverview};
+use quorate_admin_api::{KeptModule, ModuleActivation, ModuleOverview, TableActivity};
 use tokio::time::Instant;
 
+use crate::client::deployment_progress::step_of;
 use crate::client::topology::discover;
 use crate::error::Result;
 use crate::options::GlobalArgs;
+use crate::terminal::escape::one_line;
 use crate::terminal::output::{format_table, print_result, short_hash};
 
 pub(crate) const HELP: &str = "\
@@ -36,16 +38,38 @@ fn format_overview(overview: &ModuleOverview) -> String {
     }
     let header = ["", "HASH", "NAME", "VERSION", "STATE", "SINCE ENTRY", "TIME", "CODE"];
     let mut text = format_table(&header, rows);
-    if let Some(ModuleMigration { hash, step, undoing }) = &overview.migration {
-        let hash = short_hash(hash);
-        let action = if *undoing { "undoing a migration" } else { "migrating the data" };
-        text += &format!("\n\n{action} to {hash}, step {step}; commands wait");
+    if let Some(migration) = &overview.migration {
+        let hash = short_hash(&migration.hash);
+        let action = if migration.undoing { "undoing a migration" } else { "migrating the data" };
+        text += &format!("\n\n{action} to {hash}, {}; commands wait", step_of(migration));
+    }
+    if let Some(check) = &overview.check {
+        text += &format!("\n\nchecking {}, {check}", short_hash(&check.hash));
+    }
+    if !overview.background.is_empty() {
+        let lines: Vec<_> = overview.background.iter().flat_map(background_lines).collect();
+        text += &format!("\n\nin the background:\n  {}", lines.join("\n  "));
     }
     if let Some(failed) = overview.refused.last() {
         let (hash, index) = (short_hash(&failed.hash), failed.index);
         text += &format!("\n\nlast failure: {hash} at entry {index}: {}", failed.message);
     }
     text
+}
+
+fn background_lines(TableActivity { table, work, duplicates }: &TableActivity) -> Vec<String> {
+    let work = work.iter().map(|work| {
+        let failure = if work.failing { "; STUCK, see `quorate module logs`" } else { "" };
+        format!("{table}: {work}{failure}")
+    });
+    let duplicates = duplicates.iter().map(|duplicate| {
+        let rows = duplicate.rows.join(" and ");
+        format!(
+            "{table}: the rows {rows} have the same field in the unique index {}",
+            duplicate.index
+        )
+    });
+    work.chain(duplicates).map(|line| one_line(&line)).collect()
 }
 
 fn activation_row(overview: &ModuleOverview, activation: &ModuleActivation) -> Vec<String> {

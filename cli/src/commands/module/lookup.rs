@@ -75,7 +75,14 @@ pub(super) mod tests {
             applied_index: 70,
             active: Some(hash(0xab)),
             previous: Some(hash(0xcd)),
-            migration: Some(ModuleMigration { hash: hash(0xac), step: 7, undoing: false }),
+            migration: Some(ModuleMigration {
+                hash: hash(0xac),
+                step: 7,
+                undoing: false,
+                steps: None,
+            }),
+            check: None,
+            background: Vec::new(),
             history: vec![
                 activation(9, 5, "0.1.0", None),
                 activation(0xab, 20, "0.2.0", Some(9)),

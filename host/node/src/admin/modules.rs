@@ -1,6 +1,7 @@
 //! `/v1/modules`: uploads modules, tries them out, activates them, and shows what they logged.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -28,7 +29,7 @@ use super::error::{HttpError, Reply};
 use super::request::{JsonBody, Params, page_limit, wait_time};
 use super::state::{Admin, AdminState};
 use crate::modules::{
-    ActivationRequest, Error, FailedActivation, Loader, LogLine, LogSelection, ModuleLog, Quorum,
+    ActivationRequest, Error, FailedActivation, LogLine, LogSelection, ModuleManager, Quorum,
 };
 use crate::raft_group::RaftGroup;
 
@@ -43,8 +44,8 @@ pub(super) async fn overview(admin: Admin) -> Reply<ModuleOverview> {
     let group = admin.group()?;
     let view = group.state().view();
     let index = view.applied_index();
-    let (loader, log) = (group.modules().loader().clone(), admin.module_log.clone());
-    let read = move || module_overview(index, &*view, &loader, &log);
+    let manager = group.modules().clone();
+    let read = move || module_overview(index, &(view as Arc<dyn StateView>), &manager);
     Ok(Json(admin.driver.blocking(read).await?))
 }
 
@@ -145,10 +146,11 @@ pub(super) async fn activate(
 ) -> Reply<ActivatedModuleInfo> {
     let request = activation_request(&hash, &options)?;
     let modules = admin.group()?.modules();
-    if !options.skip_data_check {
-        modules.refuse_loss_of_data(&request, &options.accept).await?;
-    }
-    let activated = modules.activate(&request).await?;
+    let activated = if options.skip_data_check {
+        modules.activate(&request).await?
+    } else {
+        modules.check_and_activate(&request, &options.accept).await?
+    };
     Ok(Json(ActivatedModuleInfo {
         hash: activated.hash.to_string(),
         index: activated.index,
@@ -234,6 +236,7 @@ impl From<Error> for HttpError {
             | Error::NoMigration { .. }
             | Error::DataUnreadable(_)
             | Error::LosesData(_)
+            | Error::CheckUnfinished(_)
             | Error::Migrating
             | Error::MigrationAborted
             | Error::NotActivated(_) => StatusCode::CONFLICT,
@@ -278,10 +281,10 @@ async fn module_bytes(group: &RaftGroup, body: Body, more: usize) -> Result<Vec<
 
 fn module_overview(
     index: u64,
-    state: &dyn StateView,
-    loader: &Loader,
-    log: &ModuleLog,
+    view: &Arc<dyn StateView>,
+    manager: &ModuleManager,
 ) -> Result<ModuleOverview, Fault> {
+    let state = &**view;
     let activations = stored_modules::activations(state)?;
     let modules = stored_modules::modules(state)?;
     let manifests: BTreeMap<ModuleHash, &Manifest> =
@@ -290,7 +293,7 @@ fn module_overview(
         let manifest = manifests.get(hash);
         let readiness = if record.present < record.total {
             KeptReadiness::Incomplete
-        } else if loader.is_ready(*hash) {
+        } else if manager.loader().is_ready(*hash) {
             KeptReadiness::Ready
         } else {
             KeptReadiness::LoadedWhenNeeded
@@ -314,6 +317,9 @@ fn module_overview(
         hash: migration.next.hash.to_string(),
         step: migration.number,
         undoing: migration.phase == MigrationPhase::Undoing,
+        steps: manager
+            .expected_steps(migration.next.hash)
+            .filter(|_| migration.phase == MigrationPhase::Forward),
     });
     Ok(ModuleOverview {
         applied_index: index,
@@ -321,9 +327,16 @@ fn module_overview(
         previous: stored_modules::previously_active_module(&activations)
             .map(|hash| hash.to_string()),
         migration,
+        check: manager.check_progress(),
+        background: manager.background_work(view)?,
         history: history.collect(),
         kept: kept.collect(),
-        refused: log.failed_activations().into_iter().map(failed_activation).collect(),
+        refused: manager
+            .module_log()
+            .failed_activations()
+            .into_iter()
+            .map(failed_activation)
+            .collect(),
     })
 }
 

@@ -9,7 +9,7 @@ use quorate_core::query;
 use quorate_core::records::{ActiveModule, Migration, MigrationDirection, NotActivated};
 use quorate_core::result::{OperationResult, Refusal};
 use quorate_core::stored_modules;
-use quorate_gateway::Proposed;
+use quorate_gateway::{ProposalHold, Proposed};
 
 use super::error::{ActivationFailure, Error};
 use super::manager::ModuleManager;
@@ -61,6 +61,15 @@ impl ModuleManager {
     /// # Errors
     /// See [`Error`]. Not cancel-safe: the module may be activated all the same.
     pub async fn activate(&self, request: &ActivationRequest) -> Result<ActivatedModule, Error> {
+        self.activate_after(request, std::future::ready(Ok(None))).await
+    }
+
+    /// Runs `clearance` as the last step before the proposal.
+    pub(super) async fn activate_after(
+        &self,
+        request: &ActivationRequest,
+        clearance: impl Future<Output = Result<Option<ProposalHold>, Error>>,
+    ) -> Result<ActivatedModule, Error> {
         self.mark_in_use(request.hash);
         let turn = self.activation_turn.lock().await;
         self.confirm_leader().await?;
@@ -88,7 +97,7 @@ impl ModuleManager {
         let expected = active.map(|active| active.hash);
         let operation = method.operation(expected, request.hash, request.argument.clone());
         let hook = hook(&operation);
-        let proposed = self.propose(operation).await?;
+        let proposed = self.propose_during(clearance.await?, operation).await?;
         // The entry may have begun a migration, which other requests must be able to abort.
         drop(turn);
         self.activation_result(request.hash, hook, proposed).await

@@ -5,8 +5,12 @@
 //! and the new module also execute recent commands and queries, and their answers are compared
 //! ([`ReplayComparison`]).
 
+mod changed_data;
 mod check;
+mod check_task;
+mod client_changes;
 mod data_check;
+mod full_check;
 mod replay;
 mod scratch_state;
 
@@ -33,11 +37,11 @@ use super::activation::{ActivationMethod, hook};
 use super::error::{ActivationFailure, Error};
 use super::log::{FailedActivation, ModuleLog};
 use super::manager::{ManagerDeps, ModuleManager};
-pub(super) use check::PassedCheck;
+pub(super) use check::Checks;
 use replay::ReplayComparison;
 use scratch_state::ScratchState;
 
-/// Limits on a migration. The copy of the state is in memory.
+/// Limits on a migration in a dry run. The copy of the state is in memory.
 const MIGRATION_TIME_MAX: Duration = Duration::from_secs(20);
 const MIGRATION_BYTES_MAX: u64 = 256 << 20;
 /// Keys that are counted before the clock is read again.
@@ -47,6 +51,18 @@ const STACK_BYTES: usize = 16 << 20;
 
 /// Is closed if the client has gone, and the dry run then stops.
 type Caller = oneshot::Sender<()>;
+
+/// Follows the progress of a dry run or a check, and can stop it.
+trait Watcher: Sync {
+    /// Gets the number of values or steps since the last call. Returns false if the work is no longer wanted.
+    fn goes_on(&self, progress: u64) -> bool;
+}
+
+impl Watcher for Caller {
+    fn goes_on(&self, _: u64) -> bool {
+        !self.is_closed()
+    }
+}
 
 impl ModuleManager {
     /// Tries out a module on copies of the state. One dry run at a time. Cancel-safe: a cancelled
@@ -78,16 +94,8 @@ impl ModuleManager {
         let mut report = self.describe(hash, &code, &manifest, active.as_ref(), transition)?;
         let expected = active.as_ref().map(|active| active.hash);
         let operation = method.operation(expected, hash, argument);
-        let candidate = DryRunCandidate {
-            hash,
-            code,
-            operation,
-            active,
-            limits,
-            migration_time: MIGRATION_TIME_MAX,
-            check_time,
-            sample_time: Duration::ZERO,
-        };
+        let check_time = Some(check_time);
+        let candidate = DryRunCandidate { hash, code, operation, active, limits, check_time };
         let deps = Arc::clone(&self.deps);
         self.on_own_thread(turn, move |caller| async move {
             DryRun::run(&deps, &candidate, &mut report, &caller).await.map(|()| report)
@@ -173,17 +181,14 @@ pub(super) struct DryRunCandidate {
     operation: Operation,
     pub(super) active: Option<ActiveModule>,
     pub(super) limits: Limits,
-    migration_time: Duration,
-    /// Time for the module to decode all data.
-    pub(super) check_time: Duration,
-    /// Further time in which it decodes only the first values of each remaining collection.
-    sample_time: Duration,
+    /// Time for the module to decode all data, and again for comparing the rows. `None` is no limit.
+    pub(super) check_time: Option<Duration>,
 }
 
 pub(super) struct DryRun<'a> {
     pub(super) deps: &'a ManagerDeps,
     pub(super) candidate: &'a DryRunCandidate,
-    caller: &'a Caller,
+    watcher: &'a dyn Watcher,
     /// End of the time for the migration.
     deadline: Instant,
     pub(super) modules: IsolatedModules,
@@ -232,7 +237,7 @@ impl<'a> DryRun<'a> {
         if let Some(check) = &mut report.data_check
             && matches!(candidate.operation, Operation::Activate { .. })
         {
-            dry_run.compare_data(&copy, check)?;
+            dry_run.compare_data(&copy, None, check)?;
         }
         if let Some(replay) = &mut report.replay
             && replay.diverged_at.is_none()
@@ -246,7 +251,7 @@ impl<'a> DryRun<'a> {
     async fn new(
         deps: &'a ManagerDeps,
         candidate: &'a DryRunCandidate,
-        caller: &'a Caller,
+        watcher: &'a dyn Watcher,
     ) -> Result<Self, Error> {
         let log = ModuleLog::new(deps.driver.clone());
         let modules = IsolatedModules { engine: Arc::clone(&deps.engine), log };
@@ -254,13 +259,13 @@ impl<'a> DryRun<'a> {
         let (hash, code) = (candidate.hash, candidate.code.clone());
         let compile = move || engine.load_ahead(hash, &code, &limits);
         deps.driver.background(compile).await??;
-        let deadline = deps.driver.now() + candidate.migration_time;
-        Ok(Self { deps, candidate, caller, deadline, modules })
+        let deadline = deps.driver.now() + MIGRATION_TIME_MAX;
+        Ok(Self { deps, candidate, watcher, deadline, modules })
     }
 
     /// Returns true if the client has gone.
     pub(super) fn is_cancelled(&self) -> bool {
-        self.caller.is_closed()
+        !self.watcher.goes_on(0)
     }
 
     /// Activates the module on `copy`, whose newest entry is `index`. Also returns the

@@ -54,6 +54,8 @@ pub enum Error {
     DataUnreadable(String),
     #[error("the module would lose or change stored data: {0}")]
     LosesData(String),
+    #[error("the check of the data did not finish, because {0}")]
+    CheckUnfinished(&'static str),
     #[error("the data is being migrated")]
     Migrating,
     /// An operator aborted the migration, or it failed and this node did not see why.
@@ -180,6 +182,7 @@ impl Error {
             Self::NoMigration { .. } => "module-state-version",
             Self::DataUnreadable(_) => "module-data-unreadable",
             Self::LosesData(_) => "module-loses-data",
+            Self::CheckUnfinished(_) => "module-check-unfinished",
             Self::Migrating => "module-migrating",
             Self::MigrationAborted => "module-migration-aborted",
             Self::NotReady(_) => "module-not-ready",
@@ -214,6 +217,9 @@ impl Error {
             }
             Self::DataUnreadable(_) => "the option `skip-data-check` activates it anyway",
             Self::LosesData(_) => "the option `accept` lists the places that may change",
+            Self::CheckUnfinished(_) => {
+                "the cluster is unchanged; remove the cause, and deploy again"
+            }
             Self::Migrating => {
                 "wait for the end of the migration (`quorate module list`), or abort it (`quorate \
                  module rollback`)"

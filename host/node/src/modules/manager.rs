@@ -7,20 +7,24 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_core::entry::Operation;
 use quorate_core::module::ModuleHash;
+use quorate_core::state::{Fault, StateView};
 use quorate_core::stored_modules;
 use quorate_engine::Engine;
 use quorate_gateway::module_queries::Queries;
-use quorate_gateway::{self as gateway, ProposalRefused, Proposed};
+use quorate_gateway::{self as gateway, ProposalHold, ProposalRefused, Proposed};
 use quorate_raft::Consensus;
 use quorate_raft::local_node::LocalNode;
 use quorate_raft::machine::ApplyStatus;
 use quorate_raft::network::Transport;
 use quorate_runtime::drive::{Driver, Instant};
+use quorate_storage::disk::Disk;
 use quorate_storage::log::LogStore;
+use quorate_storage::reserve::Reserve;
 use quorate_storage::skips::Skips;
 use quorate_storage::state::StateStore;
+use quorate_upgrade::background::{self, TableActivity};
 
-use super::dry_run::PassedCheck;
+use super::dry_run::Checks;
 use super::error::Error;
 use super::loader::Loader;
 use super::log::ModuleLog;
@@ -35,14 +39,16 @@ pub struct ModuleManager {
     pub(super) deps: Arc<ManagerDeps>,
     /// Held during a dry run.
     pub(super) dry_run_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Held during the check before an activation, which must not wait for a long dry run.
-    pub(super) check_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Held while the clients of two modules are compared, which must not wait for a long dry run or check of the data.
+    pub(super) client_check_turn: Arc<tokio::sync::Mutex<()>>,
+    /// Held by the thread that checks the data.
+    pub(super) data_check_turn: Arc<tokio::sync::Mutex<()>>,
     /// Held while a module is being activated.
     pub(super) activation_turn: Arc<tokio::sync::Mutex<()>>,
     /// Modules that clients of this node uploaded or activated lately. They are not removed to make
     /// room for others.
     in_use: Arc<Mutex<BTreeMap<ModuleHash, Instant>>>,
-    pub(super) passed_checks: Arc<Mutex<Vec<(PassedCheck, Instant)>>>,
+    pub(super) checks: Arc<Mutex<Checks>>,
 }
 
 /// The parts of the node that a [`ModuleManager`] works with.
@@ -53,6 +59,8 @@ pub(crate) struct ManagerDeps {
     pub(crate) gateway: gateway::GatewayHandle,
     pub(crate) state: StateStore,
     pub(crate) log: LogStore,
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) reserve: Reserve,
     pub(crate) skips: Skips,
     pub(crate) apply_status: Arc<ApplyStatus>,
     pub(crate) engine: Arc<Engine>,
@@ -68,10 +76,11 @@ impl ModuleManager {
         Self {
             deps: Arc::new(deps),
             dry_run_turn: Arc::default(),
-            check_turn: Arc::default(),
+            client_check_turn: Arc::default(),
+            data_check_turn: Arc::default(),
             activation_turn: Arc::default(),
             in_use: Arc::default(),
-            passed_checks: Arc::default(),
+            checks: Arc::default(),
         }
     }
 
@@ -81,6 +90,11 @@ impl ModuleManager {
 
     pub fn loader(&self) -> &Loader {
         &self.deps.loader
+    }
+
+    /// Returns what the tables of the active module do in the background. Blocks.
+    pub fn background_work(&self, view: &Arc<dyn StateView>) -> Result<Vec<TableActivity>, Fault> {
+        background::activities(view, &*self.deps.engine)
     }
 
     /// Waits until a majority has confirmed that this node leads. The state then has every
@@ -97,7 +111,18 @@ impl ModuleManager {
     }
 
     pub(super) async fn propose(&self, operation: Operation) -> Result<Proposed, Error> {
-        let proposed = self.deps.gateway.propose(operation).await;
+        self.propose_during(None, operation).await
+    }
+
+    pub(super) async fn propose_during(
+        &self,
+        hold: Option<ProposalHold>,
+        operation: Operation,
+    ) -> Result<Proposed, Error> {
+        let proposed = match hold {
+            Some(hold) => hold.propose(operation).await,
+            None => self.deps.gateway.propose(operation).await,
+        };
         proposed.map_err(|refused| match refused {
             ProposalRefused::NotLeader => self.not_leader(),
             ProposalRefused::Busy => Error::Busy,

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quorate_core::query;
+use quorate_core::state::{Fault, StateView};
 use quorate_raft::RaftRole;
 use quorate_raft::types::NodeId;
 use quorate_runtime::metrics::{File, ModuleInfo, Peer, Slug};
+use quorate_upgrade::background::{self, TableWork};
 
 use crate::context::NodeContext;
 use crate::data_dir::{LOG_FILE, STATE_FILE};
@@ -21,6 +23,7 @@ pub(crate) struct Gauges {
 impl Gauges {
     pub(super) async fn update(&mut self, node: &NodeContext) {
         self.measure_raft_and_state(node);
+        measure_background_work(node).await;
         measure_files(node).await;
     }
 
@@ -61,6 +64,25 @@ impl Gauges {
                 state_version: active.manifest.state_version,
             });
         }
+    }
+}
+
+async fn measure_background_work(node: &NodeContext) {
+    let view: Arc<dyn StateView> = node.state.view();
+    let modules = Arc::clone(&node.modules);
+    let count = move || -> Result<u64, Fault> {
+        let tables = background::timers(&*view)?.len() as u64;
+        // The maintenance must not wait until the module is compiled.
+        if tables == 0
+            || !query::active_module(&*view)?.is_some_and(|active| modules.is_loaded(active.hash))
+        {
+            return Ok(tables);
+        }
+        let activities = background::activities(&view, &*modules)?;
+        Ok(activities.iter().flat_map(|table| &table.work).map(TableWork::rows_left).sum())
+    };
+    if let Ok(rows) = node.driver.blocking(count).await {
+        node.metrics.module_background_rows.set(i64::try_from(rows).unwrap_or(i64::MAX));
     }
 }
 

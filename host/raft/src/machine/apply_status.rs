@@ -28,7 +28,7 @@ pub struct ApplyStatus {
     lag: Mutex<Option<Lag>>,
     migration_step: watch::Sender<Option<u32>>,
     consistency_checks: ConsistencyChecks,
-    changed_keys: [ChangedKeys; 2],
+    changed_keys: [ChangedKeys; 3],
     first_module_refusal: Mutex<Option<String>>,
 }
 
@@ -166,9 +166,14 @@ impl ApplyStatus {
         self.applied.send_replace(index);
     }
 
-    /// Returns a collector for each of the two threads of live queries.
-    pub fn changed_keys(&self) -> &[ChangedKeys; 2] {
+    /// Returns a collector for each of the two threads of live queries, and then that for checks.
+    pub fn changed_keys(&self) -> &[ChangedKeys; 3] {
         &self.changed_keys
+    }
+
+    /// Returns the collector for the check before a deployment.
+    pub fn keys_changed_during_check(&self) -> &ChangedKeys {
+        &self.changed_keys[2]
     }
 
     pub fn consistency_checks(&self) -> &ConsistencyChecks {

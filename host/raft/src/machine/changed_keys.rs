@@ -1,4 +1,4 @@
-//! Tells the task of live queries which keys the applied entries have changed.
+//! Tells live queries, and the check before a deployment, which keys the applied entries have changed.
 
 use parking_lot::{Mutex, MutexGuard};
 use quorate_core::keys;

@@ -112,12 +112,15 @@ fn confirm_sound(base: &StateFileView, found: &str) -> Result<(), OpenError> {
     })
 }
 
-/// Removes files of transfers that an earlier process did not complete.
+/// Removes files of transfers and trials that an earlier process did not complete.
 pub(super) fn remove_leftovers(disk: &dyn Disk) -> io::Result<()> {
     let names = disk.list()?;
     let left = names.iter().filter(|name| receive::is_temporary(name) || snapshot::is_spool(name));
     for name in left {
         disk.remove(name)?;
+    }
+    if disk.exists(crate::scratch_file::FILE)? {
+        disk.remove(crate::scratch_file::FILE)?;
     }
     Ok(())
 }

@@ -1,99 +1,125 @@
 //! The check before an activation: does a module break clients, and does it keep the data?
-//!
-//! Every deployment runs it, so it is the part of a dry run that fits into a few seconds.
 
-use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::MutexGuard;
-use quorate_admin_api::{CheckReport, DataCheckReport};
-use quorate_core::context::CallContext;
-use quorate_core::data_check::DataCheck;
-use quorate_core::module::{Export, Instance, Manifest, ModuleHash, ModuleReturn, Modules as _};
+use quorate_admin_api::{CheckProgress, CheckReport, ExpectedPause};
+use quorate_core::module::{Manifest, ModuleHash};
 use quorate_core::query;
-use quorate_core::records::{ActiveModule, MigrationDirection, MigrationPhase};
+use quorate_core::records::ActiveModule;
 use quorate_core::state::Fault;
-use quorate_gateway::place::StoredPlace;
 use quorate_runtime::drive::Instant;
-use quorate_schema::{Change, Converter, Interface, Kind, Schema};
-use quorate_trial::TrialState as _;
 
-use super::{DryRun, DryRunCandidate, ScratchState, TrialActivation};
+use super::check_task::{CheckSubject, CheckTask, Clearance, KEPT_TIME, Verdict};
+use super::client_changes::Version;
+use super::full_check::FullCheck;
+use super::{DryRun, DryRunCandidate, STACK_BYTES};
 use crate::modules::activation::ActivationMethod;
-use crate::modules::{ActivationRequest, Error, ModuleManager};
+use crate::modules::{ActivatedModule, ActivationRequest, Error, ModuleManager};
 
-/// Time for the migration on a copy of the data.
-const MIGRATION_TIME: Duration = Duration::from_secs(3);
-/// Time for decoding all values, again for a sample of each collection that was not reached, and again for
-/// comparing the rows.
-const DECODING_TIME: Duration = Duration::from_secs(2);
-/// Fuel for converting one example of a payload.
-const CONVERSION_FUEL: u64 = 50_000_000;
-/// Time for which an activation relies on an earlier check.
-const PASSED_TIME: Duration = Duration::from_secs(60);
+/// Interval at which a request looks whether the check has a verdict.
+const POLL_PAUSE: Duration = Duration::from_millis(10);
 
-/// An activation whose data a client has checked without a refusal, or has chosen not to check. Clients of
-/// release 0.1.2 have no other way to skip the check.
-#[derive(Debug, PartialEq, Eq)]
-pub(in crate::modules) struct PassedCheck {
-    /// The entry that activated the module to be replaced.
-    since: u64,
-    hash: ModuleHash,
-    argument: Vec<u8>,
+/// The checks of the data on this node.
+#[derive(Debug, Default)]
+pub(in crate::modules) struct Checks {
+    /// One check runs at a time.
+    newest: Option<Arc<CheckTask>>,
+    /// Activations whose data a client has chosen not to check. Clients of release 0.1.2 have no other way to skip the
+    /// check.
+    skipped: Vec<(CheckSubject, Instant)>,
 }
 
-impl PassedCheck {
-    fn new(active: &ActiveModule, request: &ActivationRequest) -> Self {
-        Self { since: active.index, hash: request.hash, argument: request.argument.clone() }
-    }
+/// An admitted module that would replace the active one.
+struct Replacement {
+    subject: CheckSubject,
+    active: ActiveModule,
+    manifest: Manifest,
+    keeps_data: bool,
+    candidate: Arc<DryRunCandidate>,
 }
 
 impl ModuleManager {
-    /// Checks the data before an activation, unless a client has just done that. Cancel-safe.
-    ///
-    /// # Errors
-    /// [`Error::DataUnreadable`], [`Error::LosesData`], and those of [`ModuleManager::check`].
-    pub async fn refuse_loss_of_data(
-        &self,
-        request: &ActivationRequest,
-        accepted: &[String],
-    ) -> Result<(), Error> {
-        let wanted = self.active_module()?.map(|active| PassedCheck::new(&active, request));
-        if self.recent_checks().iter().any(|(passed, _)| Some(passed) == wanted.as_ref()) {
-            return Ok(());
-        }
-        match self.check(request, true, accepted).await?.data {
-            Some(DataCheckReport { error: Some(error), hint: Some(hint), .. }) => {
-                Err(Error::DataUnreadable(format!("{error} ({hint})")))
-            }
-            Some(DataCheckReport { error: Some(error), .. }) => Err(Error::LosesData(error)),
-            _ => Ok(()),
-        }
-    }
-
-    fn recent_checks(&self) -> MutexGuard<'_, Vec<(PassedCheck, Instant)>> {
-        let (now, mut checks) = (self.deps.driver.now(), self.passed_checks.lock());
-        checks.retain(|(_, at)| now.saturating_duration_since(*at) < PASSED_TIME);
-        checks
-    }
-
     /// Checks a stored module once the nodes have compiled it. Leaves out changes of the data at the places
-    /// `accepted`. Changes nothing. Cancel-safe.
+    /// `accepted`. Changes nothing. Cancel-safe: the same request then joins the check that has begun.
     ///
     /// # Errors
-    /// Those that [`ModuleManager::activate`] returns before it proposes anything.
+    /// Those that [`ModuleManager::activate`] returns before it proposes anything, [`Error::CheckUnfinished`], and
+    /// [`Error::NotActivated`] if the activation would fail after several steps.
     pub async fn check(
         &self,
         request: &ActivationRequest,
         checks_data: bool,
         accepted: &[String],
     ) -> Result<CheckReport, Error> {
+        let pause = checks_data.then(ExpectedPause::default);
+        let mut report = CheckReport { pause, ..CheckReport::default() };
+        let Some(replacement) = self.replacement(request).await? else { return Ok(report) };
+        self.set_skipped(&replacement.subject, !checks_data);
+        if checks_data && replacement.keeps_data {
+            let task = self.join_check(&replacement, CheckTask::serves_check).await?;
+            let verdict = self.verdict(&task, accepted).await?.accepting(accepted)?;
+            report.data = verdict.data;
+            report.pause = Some(verdict.pause);
+        }
+        let Replacement { active, manifest, candidate, .. } = replacement;
+        // A module with another name is another service, with clients of its own.
+        if active.manifest.name == manifest.name {
+            let old_code = self.code(active.hash).await?;
+            let old = Version { hash: active.hash, manifest: active.manifest };
+            let new = Version { hash: request.hash, manifest };
+            let turn = Arc::clone(&self.client_check_turn).lock_owned().await;
+            let deps = Arc::clone(&self.deps);
+            let comparing = self.on_own_thread(turn, move |caller| async move {
+                let dry_run = DryRun::new(&deps, &candidate, &caller).await?;
+                dry_run.changes((&old, &old_code), (&new, &candidate.code))
+            });
+            report.changes = comparing.await?;
+        }
+        Ok(report)
+    }
+
+    /// As [`ModuleManager::activate`], but only if the data passes the check. Relies on a check that has just passed.
+    ///
+    /// # Errors
+    /// Also [`Error::DataUnreadable`], [`Error::LosesData`], and those of [`ModuleManager::check`].
+    pub async fn check_and_activate(
+        &self,
+        request: &ActivationRequest,
+        accepted: &[String],
+    ) -> Result<ActivatedModule, Error> {
+        let replacement = self.replacement(request).await?;
+        let Some(replacement) =
+            replacement.filter(|it| it.keeps_data && !self.is_skipped(&it.subject))
+        else {
+            return self.activate(request).await;
+        };
+        let task = self.join_check(&replacement, |task| task.serves_activation(accepted)).await?;
+        self.verdict(&task, accepted).await?.require_pass(&task.accepted())?;
+        // The check says nothing about another module than the one that was active.
+        let request =
+            ActivationRequest { expected: Some(replacement.active.hash), ..request.clone() };
+        self.activate_after(&request, self.clearance(&task)).await
+    }
+
+    /// Returns the progress of the check that this node runs.
+    pub fn check_progress(&self) -> Option<CheckProgress> {
+        self.checks.lock().newest.as_ref()?.progress()
+    }
+
+    /// Returns the number of steps that the activation of `hash` has needed in the last check.
+    pub fn expected_steps(&self, hash: ModuleHash) -> Option<u32> {
+        self.checks.lock().newest.as_ref()?.steps_of(hash)
+    }
+
+    /// Returns `None` if nothing is replaced, or if the activation has begun already.
+    async fn replacement(&self, request: &ActivationRequest) -> Result<Option<Replacement>, Error> {
         let hash = request.hash;
         self.mark_in_use(hash);
         self.confirm_leader().await?;
         let view = self.deps.state.view();
-        let (limits, migration) = (query::limits(&*view)?, query::migration(&*view)?);
+        let limits = query::limits(&*view)?;
+        let migration = query::migration(&*view)?;
         let active = query::active_module(&*view)?.filter(|active| active.hash != hash);
         drop(view);
         let active = match (active, migration) {
@@ -101,8 +127,7 @@ impl ModuleManager {
             (Some(_), Some(migration)) if migration.next.hash != hash => {
                 return Err(Error::Migrating);
             }
-            // Nothing is replaced, or the activation has begun already.
-            _ => return Ok(CheckReport::default()),
+            _ => return Ok(None),
         };
         if request.expected.is_some_and(|expected| expected != active.hash) {
             return Err(Error::Superseded { active: active.hash });
@@ -110,168 +135,127 @@ impl ModuleManager {
         let (code, manifest) = self.check_admission(self.code(hash).await?, &limits).await?;
         let method = self.activation_method(request.mode, Some(&active), &manifest)?;
         self.wait_until_ready(hash, request.quorum, request.wait).await?;
-
-        let passed = PassedCheck::new(&active, request);
-        let old = Version { hash: active.hash, manifest: active.manifest.clone() };
-        let old_code = self.code(active.hash).await?;
         let candidate = DryRunCandidate {
             hash,
             code,
             operation: method.operation(Some(active.hash), hash, request.argument.clone()),
-            active: Some(active),
+            active: Some(active.clone()),
             limits,
-            migration_time: MIGRATION_TIME,
-            check_time: DECODING_TIME,
-            sample_time: DECODING_TIME,
+            check_time: None,
         };
-        let turn = Arc::clone(&self.check_turn).lock_owned().await;
-        let deps = Arc::clone(&self.deps);
-        let checking = self.on_own_thread(turn, move |caller| async move {
-            let dry_run = DryRun::new(&deps, &candidate, &caller).await?;
-            let mut report = CheckReport::default();
-            if checks_data && method == ActivationMethod::Change {
-                report.data = dry_run.check_migrated_data().await?;
-            }
-            // A module with another name is another service, with clients of its own.
-            if old.manifest.name == manifest.name {
-                let new = Version { hash, manifest };
-                report.changes = dry_run.changes((&old, &old_code), (&new, &candidate.code))?;
-            }
-            Ok(report)
-        });
-        let mut report = checking.await?;
-        if let Some(data) = &mut report.data {
-            data.accept(accepted);
-        }
-        let is_refused = report.data.as_ref().is_some_and(|data| data.error.is_some());
-        let mut checks = self.recent_checks();
-        checks.retain(|(other, _)| *other != passed);
-        if method == ActivationMethod::Change && !is_refused {
-            checks.push((passed, self.deps.driver.now()));
-        }
-        Ok(report)
+        Ok(Some(Replacement {
+            subject: CheckSubject::new(&active, request),
+            active,
+            manifest,
+            keeps_data: method == ActivationMethod::Change,
+            candidate: Arc::new(candidate),
+        }))
     }
-}
 
-struct Version {
-    hash: ModuleHash,
-    manifest: Manifest,
-}
+    fn set_skipped(&self, subject: &CheckSubject, is_skipped: bool) {
+        let now = self.deps.driver.now();
+        let skipped = &mut self.checks.lock().skipped;
+        skipped.retain(|(other, at)| {
+            other != subject && now.saturating_duration_since(*at) < KEPT_TIME
+        });
+        if is_skipped {
+            skipped.push((subject.clone(), now));
+        }
+    }
 
-impl DryRun<'_> {
-    /// Returns `None` if the module has no check, or if its migration fails. The activation then fails
-    /// too, and says why.
-    async fn check_migrated_data(&self) -> Result<Option<DataCheckReport>, Error> {
-        let copy = self.copy_with_module(self.deps.state.view());
-        let mut check = DataCheck::default();
-        match self.activate(&copy).await? {
-            TrialActivation::Ended { failure: None, .. } => {}
-            TrialActivation::Ended { failure: Some(_), .. } => return Ok(None),
-            TrialActivation::Unfinished { .. } => {
-                match query::migration(&copy)?.map(|it| (it.phase, it.direction)) {
-                    Some((MigrationPhase::Undoing, _)) => return Ok(None),
-                    // All values are in their new form. Only indexes may not be complete.
-                    Some((MigrationPhase::Forward, MigrationDirection::Prepare)) => {
-                        check.is_unprepared = true;
+    fn is_skipped(&self, subject: &CheckSubject) -> bool {
+        let now = self.deps.driver.now();
+        let skipped = &self.checks.lock().skipped;
+        skipped
+            .iter()
+            .any(|(other, at)| other == subject && now.saturating_duration_since(*at) < KEPT_TIME)
+    }
+
+    /// Returns the check of this replacement if it `serves`, and otherwise begins one. Waits for the check of another
+    /// module while a client wants that.
+    async fn join_check(
+        &self,
+        replacement: &Replacement,
+        serves: impl Fn(&CheckTask) -> bool,
+    ) -> Result<Arc<CheckTask>, Error> {
+        let subject = &replacement.subject;
+        loop {
+            {
+                let now = self.deps.driver.now();
+                let newest = &mut self.checks.lock().newest;
+                match newest {
+                    Some(task) if task.subject == *subject && serves(task) => {
+                        return Ok(Arc::clone(task));
                     }
-                    Some((MigrationPhase::Forward, _)) => {
-                        return self.check_half_migrated_data(&copy).map(Some);
+                    Some(task) if !task.gives_way_to(subject, now) => {}
+                    _ => {
+                        if let Some(replaced) = newest.take() {
+                            replaced.end(Err(Error::Busy));
+                        }
+                        return Ok(Arc::clone(newest.insert(self.begin_check(replacement)?)));
                     }
-                    _ => {}
                 }
             }
-            TrialActivation::Migrating => return Err(Error::Migrating),
+            self.mark_in_use(subject.hash);
+            self.deps.driver.sleep(POLL_PAUSE).await;
+            self.require_active(replacement)?;
         }
-        let Some(mut report) = self.check_data(copy.view(), check).await? else { return Ok(None) };
-        self.compare_data(&copy, &mut report)?;
-        Ok(Some(report))
     }
 
-    /// Names the changes that the rest of the migration has to cover.
-    fn check_half_migrated_data(&self, copy: &ScratchState) -> Result<DataCheckReport, Error> {
-        let mut half = DataCheckReport::default();
-        self.compare_data(copy, &mut half)?;
-        let warn = |change| format!("unless the rest of the migration converts it: {change}");
-        let warnings = half.changes.iter().map(warn).collect();
-        Ok(DataCheckReport { warnings, ..DataCheckReport::default() })
-    }
-
-    /// Compares two versions, each with its code.
-    fn changes(
-        &self,
-        old: (&Version, &[u8]),
-        new: (&Version, &[u8]),
-    ) -> Result<Vec<Change>, Error> {
-        self.modules.load(old.0.hash, old.1, &self.candidate.limits.module)??;
-        let [old, new] = [old, new].map(|(version, code)| Conversions {
-            dry_run: self,
-            version,
-            schema: Schema::of_module(code).ok().flatten(),
-            instance: RefCell::new(Ok(None)),
-        });
-        let mut changes = old.interface().changes_to(&new.interface());
-        let place = StoredPlace::read(&*self.deps.state.view())?;
-        if place.is_some_and(|place| place.count > 1)
-            && let (Some(old), Some(new)) = (&old.schema, &new.schema)
-        {
-            changes.extend(old.changes_for_partitions(new));
-            changes.sort_by_key(|change| change.impact);
+    fn require_active(&self, replacement: &Replacement) -> Result<(), Error> {
+        match self.active_module()? {
+            Some(active) if active.index != replacement.active.index => {
+                Err(Error::Superseded { active: active.hash })
+            }
+            _ => Ok(()),
         }
-        old.instance.into_inner()?;
-        new.instance.into_inner()?;
-        Ok(changes)
-    }
-}
-
-/// Converts payloads with one version of the module.
-struct Conversions<'a> {
-    dry_run: &'a DryRun<'a>,
-    version: &'a Version,
-    schema: Option<Schema>,
-    /// The instance for the next call, or the failure of this node, which spoils the comparison.
-    instance: RefCell<Result<Option<Box<dyn Instance>>, Fault>>,
-}
-
-impl Conversions<'_> {
-    fn interface(&self) -> Interface<'_> {
-        let codec = &self.version.manifest.codec;
-        Interface { codec, schema: self.schema.as_ref(), converter: Some(self) }
     }
 
-    fn convert(&self, export: Export, kind: Kind, bytes: &[u8]) -> Result<Vec<u8>, String> {
-        let DryRun { modules, candidate, .. } = self.dry_run;
-        let called = self.instance.replace(Ok(None)).and_then(|instance| {
-            if self.dry_run.is_cancelled() {
-                return Err(Fault::new("the client has gone"));
+    fn begin_check(&self, replacement: &Replacement) -> Result<Arc<CheckTask>, Error> {
+        let task = Arc::new(CheckTask::new(replacement.subject.clone(), self.deps.driver.now()));
+        let running = Arc::clone(&task);
+        let candidate = Arc::clone(&replacement.candidate);
+        let deps = Arc::clone(&self.deps);
+        let turn = Arc::clone(&self.data_check_turn);
+        let run = async move {
+            // A replaced check needs a moment to notice its end.
+            let _turn = turn.lock().await;
+            running.end(FullCheck::run(&deps, &running, &candidate).await);
+        };
+        // The thread ends by itself when this node stops leading.
+        let thread = self.deps.driver.thread("quorate-check", STACK_BYTES, run);
+        thread.map_err(|error| Fault::new(format!("cannot start a thread: {error}")))?;
+        Ok(task)
+    }
+
+    async fn verdict(&self, task: &CheckTask, accepted: &[String]) -> Result<Verdict, Error> {
+        loop {
+            self.keep_check(task)?;
+            if let Some(verdict) = task.deliver(accepted) {
+                return verdict;
             }
-            let new = || modules.instantiate(self.version.hash, &candidate.limits.module);
-            let mut instance = instance.map_or_else(new, Ok)?;
-            let input = [&[kind as u8], bytes].concat();
-            let called =
-                instance.call(export, &input, CONVERSION_FUEL, &mut CallContext::default())?;
-            *self.instance.borrow_mut() = Ok((!called.discard_instance).then_some(instance));
-            Ok(called.outcome)
-        });
-        match called {
-            Ok(Ok(ModuleReturn::Success(converted))) => Ok(converted),
-            Ok(Ok(ModuleReturn::ApplicationError { payload, .. })) => {
-                Err(String::from_utf8_lossy(&payload).into_owned())
-            }
-            Ok(outcome) => Err(format!("the conversion of JSON fails: {outcome:?}")),
-            Err(fault) => {
-                *self.instance.borrow_mut() = Err(fault);
-                Err(String::new())
+            self.deps.driver.sleep(POLL_PAUSE).await;
+        }
+    }
+
+    async fn clearance(&self, task: &CheckTask) -> Clearance {
+        let mut cleared = task.request_clearance();
+        loop {
+            self.keep_check(task)?;
+            tokio::select! {
+                biased;
+                cleared = &mut cleared => return cleared.unwrap_or(Err(Error::Busy)),
+                () = self.deps.driver.sleep(POLL_PAUSE) => {}
             }
         }
     }
-}
 
-impl Converter for Conversions<'_> {
-    fn encode(&self, kind: Kind, json: &[u8]) -> Result<Vec<u8>, String> {
-        self.convert(Export::PayloadFromJson, kind, json)
-    }
-
-    fn decode(&self, kind: Kind, payload: &[u8]) -> Result<Vec<u8>, String> {
-        self.convert(Export::PayloadToJson, kind, payload)
+    fn keep_check(&self, task: &CheckTask) -> Result<(), Error> {
+        if !self.deps.gateway.is_serving() {
+            return Err(self.not_leader());
+        }
+        self.mark_in_use(task.subject.hash);
+        task.keep(self.deps.driver.now());
+        Ok(())
     }
 }

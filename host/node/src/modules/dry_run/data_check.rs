@@ -10,6 +10,7 @@ use quorate_core::context::{Access, CallContext};
 use quorate_core::data_check::DataCheck;
 use quorate_core::module::{Export, Modules as _, Trap};
 use quorate_core::state::StateView;
+use quorate_runtime::drive::Instant;
 use quorate_upgrade::Upgrade;
 use tokio::task::yield_now;
 
@@ -27,12 +28,9 @@ impl DryRun<'_> {
         mut check: DataCheck,
     ) -> Result<Option<DataCheckReport>, Error> {
         let (module, limits) = (self.candidate.hash, &self.candidate.limits.module);
-        let deadline = self.deps.driver.now() + self.candidate.check_time;
-        let (mut has_more, mut has_skipped) = (true, false);
+        let deadline = self.check_deadline();
+        let mut has_more = true;
         while has_more {
-            if self.is_cancelled() {
-                return Err(Error::Busy);
-            }
             let mut context = CallContext::new(Arc::clone(&state), Access::Reads, limits.clone());
             let mut instance = self.modules.instantiate(module, limits)?;
             let called =
@@ -40,23 +38,23 @@ impl DryRun<'_> {
             if called.outcome == Err(Trap::NoSuchExport) {
                 return Ok(None);
             }
-            let start = check.next.clone();
+            let values_before = check.values;
             has_more = check.add(called.outcome);
-            let now = self.deps.driver.now();
-            if now >= deadline + self.candidate.sample_time {
-                break;
-            }
-            // A changed type usually shows in all values of its collection.
-            if let Some(end) =
-                end_of_collection(&check.next).filter(|_| has_more && now >= deadline)
-                && end_of_collection(&start).as_ref() == Some(&end)
+            if check.has_trapped
+                && let Some(row) = self.upgrade(&*state).trapping_row(&check.next)?
             {
-                (check.next, has_skipped) = (end, true);
+                check.error = check.error.map(|error| format!("{error}, {row}"));
+            }
+            if !self.watcher.goes_on(check.values - values_before) {
+                return Err(Error::Busy);
+            }
+            if self.is_past(deadline) {
+                break;
             }
             yield_now().await;
         }
         Ok(Some(DataCheckReport {
-            complete: !has_more && !has_skipped && check.error.is_none(),
+            complete: !has_more && check.error.is_none(),
             values: check.values,
             error: check.error,
             unlisted: check.unknown.into_iter().collect(),
@@ -65,37 +63,53 @@ impl DryRun<'_> {
     }
 
     /// Adds the data that the module would lose or reinterpret after its activation on `copy`. If the module
-    /// cannot even decode the data, adds the remedy for that.
+    /// cannot even decode the data, adds the remedy for that. With `changed`, only the rows of that view are compared.
+    ///
+    /// Returns true if the activation runs a migration of the author.
     pub(super) fn compare_data(
         &self,
         copy: &ScratchState,
+        changed: Option<&dyn StateView>,
         report: &mut DataCheckReport,
-    ) -> Result<(), Error> {
-        let deadline = self.deps.driver.now() + self.candidate.check_time;
-        let written = copy.written_keys();
+    ) -> Result<bool, Error> {
+        let deadline = self.check_deadline();
         let upgrade = Upgrade {
-            modules: &self.modules,
-            limits: &self.candidate.limits.module,
-            new: self.candidate.hash,
             before: &*copy.base,
-            after: copy,
-            is_written: &|key| written.contains(key),
-            has_time: &|| self.deps.driver.now() < deadline && !self.is_cancelled(),
+            is_written: &|key| copy.is_written(key),
+            changed,
+            goes_on: &|rows| self.watcher.goes_on(rows as u64) && !self.is_past(deadline),
+            ..self.upgrade(copy)
         };
         if report.error.is_some() {
             report.hint = Some(upgrade.unreadable_hint()?.to_owned());
-        } else {
-            let comparison = upgrade.compare()?;
-            report.set_changes(comparison.changes);
-            report.complete &= !comparison.is_unfinished;
-            report.warnings = comparison.warnings;
+            return Ok(false);
         }
-        Ok(())
+        let comparison = upgrade.compare()?;
+        report.set_changes(comparison.changes);
+        report.complete &= !comparison.is_unfinished;
+        report.warnings = comparison.warnings;
+        Ok(comparison.migrates)
     }
-}
 
-/// Returns the key after those of a collection, which begin with its name and a zero byte.
-fn end_of_collection(key: &[u8]) -> Option<Vec<u8>> {
-    let length = key.iter().position(|byte| *byte == 0)?;
-    Some([&key[..length], &[1]].concat())
+    /// Returns the upgrade that leaves `state` as it is.
+    fn upgrade<'u>(&'u self, state: &'u dyn StateView) -> Upgrade<'u> {
+        Upgrade {
+            modules: &self.modules,
+            limits: &self.candidate.limits.module,
+            new: self.candidate.hash,
+            before: state,
+            after: state,
+            is_written: &|_| false,
+            changed: None,
+            goes_on: &|_| true,
+        }
+    }
+
+    fn check_deadline(&self) -> Option<Instant> {
+        self.candidate.check_time.map(|time| self.deps.driver.now() + time)
+    }
+
+    fn is_past(&self, deadline: Option<Instant>) -> bool {
+        deadline.is_some_and(|deadline| self.deps.driver.now() >= deadline)
+    }
 }

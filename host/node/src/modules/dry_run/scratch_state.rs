@@ -1,25 +1,40 @@
-//! A writable copy of the state in memory, for dry runs.
+//! A writable copy of the state, for dry runs and checks.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use quorate_core::context::MODULE_DATA;
 use quorate_core::overlay::{Overlay, get_through, scan_through};
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
+use quorate_storage::disk::Disk;
+use quorate_storage::scratch_file::ScratchFile;
 use quorate_trial::TrialState;
 
-/// Writes stay in memory, on top of a state that does not change. Counts what a module reads and
+/// Bytes of keys and values from which the writes should move to the disk.
+const MEMORY_BYTES_MAX: usize = 32 << 20;
+/// Prefix of the module's keys under which the libraries keep their own records.
+const LIBRARY_RECORDS: &[u8] = b"quorate.";
+
+/// Writes stay in memory or in a file, on top of a state that does not change. Counts what a module reads and
 /// writes. A clone is the same state.
 #[derive(Debug, Clone)]
 pub(super) struct ScratchState {
     pub(super) base: Arc<dyn StateView>,
-    writes: Arc<RwLock<Overlay>>,
+    writes: Arc<RwLock<ScratchWrites>>,
+    has_changed_collections: Arc<AtomicBool>,
     /// Bytes of all keys and values written, including those that were overwritten since.
     bytes_written: Arc<AtomicU64>,
     /// Reads of the module's keys, by lookups and scans.
     keys_read: Arc<AtomicU64>,
+}
+
+#[derive(Debug, Default)]
+struct ScratchWrites {
+    recent: Overlay,
+    recent_bytes: usize,
+    /// The earlier writes.
+    file: Option<ScratchFile>,
 }
 
 impl TrialState for ScratchState {
@@ -28,23 +43,50 @@ impl TrialState for ScratchState {
     }
 
     fn write(&self, writes: impl IntoIterator<Item = (Vec<u8>, Option<Value>)>) {
-        let mut overlay = self.writes.write();
+        let mut all = self.writes.write();
         let mut bytes = 0;
         for (key, value) in writes {
             bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
+            if key.strip_prefix(&[MODULE_DATA]).is_some_and(|key| !key.starts_with(LIBRARY_RECORDS))
+            {
+                self.has_changed_collections.store(true, Ordering::Relaxed);
+            }
             match value {
-                Some(value) => overlay.put(key, value),
-                None => overlay.delete(key),
+                Some(value) => all.recent.put(key, value),
+                None => all.recent.delete(key),
             }
         }
+        all.recent_bytes += bytes;
         self.bytes_written.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 }
 
 impl ScratchState {
     pub(super) fn new(base: Arc<dyn StateView>) -> Self {
-        let (writes, bytes_written, keys_read) = Default::default();
-        Self { base, writes, bytes_written, keys_read }
+        let (writes, has_changed_collections, bytes_written, keys_read) = Default::default();
+        Self { base, writes, has_changed_collections, bytes_written, keys_read }
+    }
+
+    /// Returns true if the writes in memory should [move to the disk](ScratchState::move_to_disk).
+    pub(super) fn is_large(&self) -> bool {
+        self.writes.read().recent_bytes > MEMORY_BYTES_MAX
+    }
+
+    /// Blocks. Only one copy at a time can have a file.
+    pub(super) fn move_to_disk(&self, disk: &Arc<dyn Disk>) -> Result<(), Fault> {
+        let mut writes = self.writes.write();
+        let file = match writes.file.take() {
+            Some(file) => file,
+            None => ScratchFile::create(Arc::clone(disk), Arc::clone(&self.base))?,
+        };
+        file.write(&writes.recent)?;
+        *writes = ScratchWrites { file: Some(file), ..ScratchWrites::default() };
+        Ok(())
+    }
+
+    /// Returns true if a row or an entry of an index was written.
+    pub(super) fn has_changed_collections(&self) -> bool {
+        self.has_changed_collections.load(Ordering::Relaxed)
     }
 
     /// Returns an upper bound for the memory that the writes take.
@@ -52,16 +94,26 @@ impl ScratchState {
         self.bytes_written.load(Ordering::Relaxed)
     }
 
-    /// Returns the newest write to each of the module's keys. `None` is a deletion.
+    /// Returns the newest write to each of the module's keys, of those in memory. `None` is a deletion.
     pub(super) fn module_writes(&self) -> Vec<(Vec<u8>, Option<Value>)> {
         let writes = self.writes.read();
-        let writes = writes.iter().filter(|(key, _)| key.first() == Some(&MODULE_DATA));
+        let writes = writes.recent.iter().filter(|(key, _)| key.first() == Some(&MODULE_DATA));
         writes.map(|(key, value)| (key.to_vec(), value.cloned())).collect()
     }
 
-    /// Returns the keys of all writes, including those to timers.
-    pub(super) fn written_keys(&self) -> BTreeSet<Vec<u8>> {
-        self.writes.read().iter().map(|(key, _)| key.to_vec()).collect()
+    /// If the file cannot be read, this returns true, and the next read of the key fails.
+    pub(super) fn is_written(&self, key: &[u8]) -> bool {
+        let writes = self.writes.read();
+        let is_in_file = |file: &ScratchFile| !matches!(file.written(key), Ok(None));
+        writes.recent.get(key).is_some() || writes.file.as_ref().is_some_and(is_in_file)
+    }
+
+    /// Returns the state under the writes in memory.
+    fn below<'a>(&'a self, writes: &'a ScratchWrites) -> &'a dyn StateView {
+        match &writes.file {
+            Some(file) => file,
+            None => &*self.base,
+        }
     }
 
     pub(super) fn keys_read(&self) -> u64 {
@@ -78,7 +130,8 @@ impl ScratchState {
 impl StateView for ScratchState {
     fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
         self.count_read(key);
-        get_through(&[&*self.writes.read()], &*self.base, key)
+        let writes = self.writes.read();
+        get_through(&[&writes.recent], self.below(&writes), key)
     }
 
     fn scan(
@@ -93,6 +146,7 @@ impl StateView for ScratchState {
             self.count_read(key);
             visit(key, value)
         };
-        scan_through(&[&*writes], &*self.base, start, end, order, &mut counted).map(drop)
+        scan_through(&[&writes.recent], self.below(&writes), start, end, order, &mut counted)
+            .map(drop)
     }
 }
