@@ -6,6 +6,7 @@ mod clusters;
 mod packages;
 pub(crate) mod project;
 mod relay;
+mod row_upgrades;
 mod tools;
 mod values;
 mod workers;

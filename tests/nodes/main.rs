@@ -6,6 +6,7 @@ mod memory;
 mod backpressure;
 mod backups;
 mod callers;
+mod checks;
 mod clusters;
 mod consistency_checks;
 mod deploys;

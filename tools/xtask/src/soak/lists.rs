@@ -8,6 +8,7 @@ pub(super) const CI: &[&str] = &[
     "templates::model::",
     // The tests of the TypeScript library, its comparison with the Rust library, and its tutorial.
     "typescript::library_passes_its_tests",
+    "typescript::row_upgrades::model::",
     // Generated clients: their model, their values, and programs that were written for released clients.
     "interop::generated::live::clients_agree_with_a_model",
     "interop::generated::values::clients_of_random_schemas",

@@ -1,0 +1,193 @@
+//! Deployments after which the same bytes would mean something else, and those that only move values.
+
+use quorate_guest::native::ExportedModule;
+use quorate_guest::prelude::*;
+use quorate_sim::Sim;
+
+/// Defines a version of the module with these options and functions.
+macro_rules! version {
+    ($name:ident($($option:tt)*) { $($function:tt)* }) => {
+        pub(super) struct $name;
+
+        #[module(name = "book", $($option)*)]
+        impl $name {
+            $($function)*
+        }
+    };
+}
+
+/// Defines a module whose rows leave out these defaults.
+macro_rules! defaults {
+    ($module:ident, $plan:ident, $seats:literal, $balance:ty $(, $skip:meta)?) => {
+        mod $module {
+            use super::*;
+
+            fn plan() -> Plan {
+                Plan::$plan
+            }
+
+            fn seats() -> u32 {
+                $seats
+            }
+
+            #[allow(dead_code, reason = "one version writes its plan")]
+            fn is_plan(value: &Plan) -> bool {
+                *value == plan()
+            }
+
+            fn is_seats(value: &u32) -> bool {
+                *value == seats()
+            }
+
+            #[derive(Serialize, Deserialize)]
+            struct Account {
+                #[serde(default = "plan" $(, $skip)?)]
+                plan: Plan,
+                #[serde(default = "seats", skip_serializing_if = "is_seats")]
+                seats: u32,
+                balance: $balance,
+            }
+
+            const ACCOUNTS: Map<u32, Account> = Map::new("accounts");
+
+            version!(Book(collections(ACCOUNTS)) {
+                #[init]
+                fn init(cx: &mut Context<Self>) -> Result<()> {
+                    let balance = "20000000000000000001".parse().unwrap();
+                    ACCOUNTS.insert(cx, &1, &Account { plan: plan(), seats: seats(), balance })
+                }
+            });
+        }
+    };
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+enum Plan {
+    Free,
+    Paid,
+}
+
+defaults!(first, Free, 10, u128, skip_serializing_if = "is_plan");
+defaults!(same, Free, 10, i128);
+defaults!(paid, Paid, 10, u128, skip_serializing_if = "is_plan");
+defaults!(paid_and_written, Paid, 10, u128);
+defaults!(more_seats, Free, 20, u128, skip_serializing_if = "is_plan");
+defaults!(rounded, Free, 10, f64, skip_serializing_if = "is_plan");
+
+#[track_caller]
+fn assert_refused<N: ExportedModule>(sim: Sim<impl Sized>, expected: &str) {
+    let refusal = sim.upgrade_to::<N>(b"").map(drop).unwrap_err().why.to_string();
+    assert!(refusal.contains(expected), "{refusal}");
+}
+
+#[test]
+fn other_default_of_a_field_that_rows_leave_out_is_refused() {
+    let start = Sim::native::<first::Book>;
+    assert_refused::<paid::Book>(start(), r#"accounts.plan: "Free" would be read as "Paid""#);
+    assert_refused::<paid_and_written::Book>(start(), r#""Free" would be read as "Paid""#);
+    assert_refused::<more_seats::Book>(start(), "accounts.seats: 10 would be read as 20");
+    start().upgrade_to::<same::Book>(b"").unwrap();
+}
+
+#[test]
+fn rounding_of_a_wide_integer_is_refused() {
+    let expected = "accounts.balance: 20000000000000000001 would be read as 2";
+    assert_refused::<rounded::Book>(Sim::native::<first::Book>(), expected);
+}
+
+#[derive(Serialize, Deserialize)]
+struct Contact {
+    name: String,
+    phone: String,
+    tags: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Person {
+    name: String,
+}
+
+const CONTACTS: Map<u32, Contact> = Map::new("people");
+const PEOPLE: Map<u32, Person> = Map::new("people");
+const PHONES: Map<u32, String> = Map::new("phones");
+const TAGS: Set<(u32, String)> = Set::new("tags");
+const FUNDS: Item<u64> = Item::new("funds");
+
+mod books {
+    use super::*;
+
+    version!(Whole(collections(CONTACTS)) {
+        #[init]
+        fn init(cx: &mut Context<Self>) -> Result<()> {
+            let tags = vec!["new".to_owned(), "north".to_owned()];
+            let contact = |id| Contact { name: "ann".to_owned(), phone: format!("+49{id}"), tags: tags.clone() };
+            (0..3).try_for_each(|id| CONTACTS.insert(cx, &id, &contact(id)))
+        }
+    });
+    version!(Split(state_version = 2, collections(PEOPLE, PHONES, TAGS)) {
+        #[migrate(from = 1)]
+        fn split(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
+            CONTACTS.migrate_step(cx, step, 2, |cx, id, Contact { name, phone, tags }| {
+                if id != 2 || step.argument != b"forget one" {
+                    PHONES.insert(cx, &id, &phone)?;
+                }
+                for tag in tags {
+                    TAGS.insert(cx, &(id, tag))?;
+                }
+                PEOPLE.insert(cx, &id, &Person { name })
+            })
+        }
+    });
+
+    version!(Euros(collections(FUNDS)) {});
+    version!(Mills(state_version = 3, collections(FUNDS)) {
+        #[migrate(from = 1)]
+        fn to_cents(_cx: &mut Context<Self>) -> Result<()> {
+            Ok(())
+        }
+
+        #[migrate(from = 2)]
+        fn to_mills(_cx: &mut Context<Self>) -> Result<()> {
+            Ok(())
+        }
+    });
+    version!(MillsAtOnce(state_version = 3, collections(FUNDS)) {
+        #[migrate(from = 1, to = 3)]
+        fn from_euros(_cx: &mut Context<Self>) -> Result<()> {
+            Ok(())
+        }
+
+        #[migrate(from = 2)]
+        fn from_cents(_cx: &mut Context<Self>) -> Result<()> {
+            Ok(())
+        }
+
+        #[migrate_down(to = 1)]
+        fn to_euros(_cx: &mut Context<Self>) -> Result<()> {
+            Ok(())
+        }
+
+        #[migrate_down(to = 2)]
+        fn to_cents(_cx: &mut Context<Self>) -> Result<()> {
+            Ok(())
+        }
+    });
+}
+
+#[test]
+fn split_of_a_table_passes_if_each_value_arrives() {
+    let failed =
+        Sim::native::<books::Whole>().upgrade_to::<books::Split>(b"forget one").unwrap_err();
+    let refusal = failed.why.to_string();
+    assert!(refusal.contains("people.phone") && refusal.contains("at the key 2"), "{refusal}");
+    assert!(!refusal.contains("people.tags"), "{refusal}");
+    failed.sim.upgrade_to::<books::Split>(b"").unwrap();
+}
+
+#[test]
+fn migration_that_would_skip_another_is_refused_unless_it_goes_all_the_way() {
+    let start = Sim::native::<books::Euros>;
+    assert_refused::<books::Mills>(start(), "the migration from 1 would skip the one from 2");
+    let sim = start().upgrade_to::<books::MillsAtOnce>(b"").unwrap();
+    assert_refused::<books::Euros>(sim, "write #[migrate_down(from = 3, to = 1)]");
+}

@@ -1,0 +1,206 @@
+//! Changes of a table that need no pause, and the mistakes in them. `tests/cluster/typescript/row_upgrades.rs` compares
+//! random histories with a model.
+
+use std::time::Duration;
+
+use quorate_guest::Upgrade;
+use quorate_guest::native::ExportedModule;
+use quorate_guest::prelude::*;
+use quorate_sim::Sim;
+
+#[derive(Serialize, Deserialize)]
+struct OldVisit {
+    phone: String,
+    euros: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Visit {
+    phone: String,
+    cents: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct VisitWithoutPhone {
+    euros: u64,
+    room: String,
+}
+
+const OLD_BY_PHONE: Index<String, u32, OldVisit> =
+    Index::new("by-phone", |visit| Some(visit.phone.clone()));
+const BY_PHONE: Index<String, u32, Visit> =
+    Index::new("by-phone", |visit| Some(visit.phone.clone()));
+const BY_CENTS: Index<u64, u32, Visit> = Index::unique("by-cents", |visit| Some(visit.cents));
+const STAGED_BY_CENTS: Index<u64, u32, Visit> = BY_CENTS.staged();
+
+const CENTS: Upgrade<OldVisit, Visit> = Upgrade::new(2, to_cents).back(to_euros);
+const ROOMS: Upgrade<OldVisit, VisitWithoutPhone> =
+    Upgrade::new(2, |old: OldVisit| VisitWithoutPhone { euros: old.euros, room: "R1".to_owned() });
+const PICKY: Upgrade<OldVisit, Visit> = Upgrade::new(2, |old: OldVisit| {
+    assert_ne!(old.euros, 2, "no such price");
+    to_cents(old)
+});
+
+const OLD_VISITS: Table<u32, OldVisit> = Table::new("visits", &[&OLD_BY_PHONE]);
+const VISITS: Table<u32, Visit> = Table::new("visits", &[&BY_PHONE]).upgrades(&[&CENTS]);
+const STAGING: Table<u32, Visit> =
+    Table::new("visits", &[&BY_PHONE, &STAGED_BY_CENTS]).upgrades(&[&CENTS]);
+const INDEXED: Table<u32, Visit> = Table::new("visits", &[&BY_PHONE, &BY_CENTS]).version(2);
+const FORGETFUL: Table<u32, VisitWithoutPhone> = Table::new("visits", &[]).upgrades(&[&ROOMS]);
+const FAILING: Table<u32, Visit> = Table::new("visits", &[]).upgrades(&[&PICKY]);
+const UNVERSIONED: Table<u32, Visit> = Table::new("visits", &[&BY_PHONE]);
+
+fn to_cents(old: OldVisit) -> Visit {
+    Visit { phone: old.phone, cents: 100 * old.euros }
+}
+
+fn to_euros(visit: Visit) -> OldVisit {
+    OldVisit { phone: visit.phone, euros: visit.cents / 100 }
+}
+
+/// Defines a version of the module with these options and functions.
+macro_rules! version {
+    ($name:ident($($option:tt)*) { $($function:tt)* }) => {
+        struct $name;
+
+        #[module(name = "clinic", $($option)*)]
+        impl $name {
+            $($function)*
+        }
+    };
+}
+
+version!(InEuros(collections(OLD_VISITS)) {
+    #[command]
+    fn fill(cx: &mut Context<Self>, count: u32) -> Result<()> {
+        let visit = |id: u32| OldVisit { phone: format!("+49{id}"), euros: id.into() };
+        (0..count).try_for_each(|id| OLD_VISITS.insert(cx, &id, &visit(id)))
+    }
+});
+version!(InCents(state_version = 2, collections(VISITS)) {
+    #[query]
+    fn cents_of(cx: &ReadContext, phone: String) -> Result<Option<u64>> {
+        Ok(VISITS.find_by(cx, &BY_PHONE, &phone)?.map(|(_, visit)| visit.cents))
+    }
+});
+version!(Staging(state_version = 2, collections(STAGING)) {
+    #[command]
+    fn set_cents(cx: &mut Context<Self>, id: u32, cents: u64) -> Result<()> {
+        STAGING.patch(cx, &id, |visit| visit.cents = cents).map(drop)
+    }
+
+    #[query]
+    fn read_too_early(cx: &ReadContext) -> Result<Option<u32>> {
+        STAGED_BY_CENTS.find(cx, &100)
+    }
+});
+version!(Indexed(state_version = 2, collections(INDEXED)) {
+    #[query]
+    fn count_entries(cx: &ReadContext) -> Result<usize> {
+        Ok(INDEXED.range_by(cx, &BY_CENTS, ..).collect::<Result<Vec<_>>>()?.len())
+    }
+});
+version!(Forgetful(state_version = 2, collections(FORGETFUL)) {});
+version!(Dropping(state_version = 2, collections(FORGETFUL), dropped("visits.phone")) {});
+version!(Failing(state_version = 2, collections(FAILING)) {});
+version!(Unversioned(state_version = 2, collections(UNVERSIONED)) {});
+version!(StillInEuros(state_version = 2, collections(OLD_VISITS)) {
+    #[migrate(from = 1)]
+    fn keep(_cx: &mut Context<Self>) -> Result<()> {
+        Ok(())
+    }
+});
+version!(Doubled(state_version = 3, collections(INDEXED)) {
+    #[migrate(from = 2)]
+    fn double(cx: &mut Context<Self>) -> Result<()> {
+        INDEXED.migrate(cx, |old: Visit| Visit { cents: 2 * old.cents, ..old })
+    }
+});
+
+/// More rows than a deployment compares with their indexes.
+const MANY: u32 = 4200;
+
+fn clinic(visits: u32) -> Sim<InEuros> {
+    let mut sim = Sim::native::<InEuros>();
+    sim.fill(visits).unwrap();
+    sim
+}
+
+fn stored_row<M>(sim: &Sim<M>, id: u32) -> String {
+    let key = [b"visits\0", &id.to_be_bytes()[..]].concat();
+    String::from_utf8(sim.state()[&key].clone()).unwrap()
+}
+
+#[track_caller]
+fn refusal<N: ExportedModule>(sim: Sim<impl Sized>) -> String {
+    sim.upgrade_to::<N>(b"").map(drop).unwrap_err().why.to_string()
+}
+
+#[test]
+fn large_table_is_upgraded_in_one_entry_and_converted_afterwards() {
+    let mut sim = clinic(MANY);
+    let index = sim.machine().index();
+    let mut sim = sim.upgrade_to::<InCents>(b"").unwrap();
+    assert_eq!(sim.machine().index(), index + 2, "the upload, and the activation");
+    assert_eq!(sim.cents_of("+497"), Ok(Some(700)));
+    assert_eq!(stored_row(&sim, 7), r#"{"phone":"+497","euros":7}"#);
+
+    sim.advance(Duration::from_millis(3));
+    assert_eq!(stored_row(&sim, 7), r#"v2 {"phone":"+497","cents":700}"#);
+    assert!(stored_row(&sim, MANY - 1).starts_with('{'));
+    assert_eq!(sim.cents_of("+497"), Ok(Some(700)));
+
+    let sim = sim.upgrade_to::<InEuros>(b"").unwrap();
+    assert_eq!(sim.state(), clinic(MANY).state());
+}
+
+#[test]
+fn second_deployment_waits_for_the_staged_index_and_names_its_duplicates() {
+    let mut sim = clinic(MANY).upgrade_to::<Staging>(b"").unwrap();
+    assert!(sim.read_too_early().unwrap_err().to_string().contains("is staged"));
+    sim.set_cents(9, 700).unwrap();
+    let failed = sim.upgrade_to::<Indexed>(b"").unwrap_err();
+    assert!(failed.why.to_string().contains("first the row 7 or 9"), "{}", failed.why);
+
+    let mut sim = failed.sim;
+    sim.set_cents(9, 701).unwrap();
+    let index = sim.machine().index();
+    let mut sim = sim.upgrade_to::<Indexed>(b"").unwrap();
+    assert_eq!(sim.machine().index(), index + 2, "the index is not filled again");
+    assert_eq!(sim.count_entries(), Ok(MANY as usize));
+}
+
+#[test]
+fn migration_waits_for_the_conversion() {
+    let sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
+    let sim = sim.upgrade_to::<Doubled>(b"").unwrap();
+    assert_eq!(stored_row(&sim, 2), r#"v2 {"phone":"+492","cents":400}"#);
+}
+
+#[test]
+fn upgrade_that_ignores_a_field_is_refused_although_it_adds_another() {
+    let refusal = refusal::<Forgetful>(clinic(3));
+    assert!(refusal.contains("visits.phone: the migration would erase"), "{refusal}");
+    clinic(3).upgrade_to::<Dropping>(b"").unwrap();
+}
+
+#[test]
+fn upgrade_that_fails_for_a_row_is_refused() {
+    // Data that cannot be read is a problem, at which the simulator panics.
+    let panic = std::panic::catch_unwind(|| drop(clinic(4).upgrade_to::<Failing>(b"")));
+    let message = panic.unwrap_err().downcast::<String>().unwrap();
+    assert!(message.contains("in visits, at the key 2"), "{message}");
+}
+
+#[test]
+fn upgrade_is_neither_removed_nor_added_without_its_version() {
+    let converted = clinic(3).upgrade_to::<InCents>(b"").unwrap();
+    let removed = refusal::<Unversioned>(converted);
+    assert!(removed.contains("replace it with .version(2)"), "{removed}");
+
+    let late = refusal::<InCents>(clinic(3).upgrade_to::<StillInEuros>(b"").unwrap());
+    assert!(
+        late.contains("the upgrade to version 2 would convert rows that are not older"),
+        "{late}"
+    );
+}

@@ -1,0 +1,172 @@
+//! A ledger on real nodes changes its rows twice and gains an index, while leaders die and a backup runs.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use quorate_admin_api::{ModuleOverview, TableWork};
+use quorate_tests::{Cluster, Process, Settings, wait_for};
+
+use crate::http::call;
+use crate::typescript::project::{Project, run, succeeded};
+
+/// More than a deployment compares with their indexes.
+const ACCOUNTS: u64 = 4500;
+
+const SOURCE: &str = r#"import { command, defineModule, query, t, table } from "quorate";
+
+export const InEuros = t.object({ owner: t.string(), amount: t.uint() });
+export const WithNote = t.object({ owner: t.string(), amount: t.uint(), note: t.string() });
+const accounts = table("accounts", t.uint(), ROW_TYPE).rowsPerStep(10)CHANGES;
+const UNIT = UNITS_PER_EURO;
+
+export default defineModule({
+  stateVersion: STATE_VERSION,
+  commands: {
+    open: command({
+      args: t.uint(),
+      handler(cx, count) {
+        for (let id = 0; id < count; id++) accounts.set(cx, id, { owner: `owner ${id}`, amount: 1000 * UNIT, NOTE });
+      },
+    }),
+    pay: command({
+      args: { from: t.uint(), to: t.uint() },
+      handler(cx, { from, to }) {
+        accounts.update(cx, from, (account) => ({ ...account, amount: account.amount - UNIT }));
+        accounts.update(cx, to, (account) => ({ ...account, amount: account.amount + UNIT }));
+      },
+    }),
+    sum: command({
+      returns: t.uint(),
+      handler: (cx) => [...SOURCE_OF_SUM.values(cx)].reduce((sum, { amount }) => sum + amount, 0) / UNIT,
+    }),
+  },
+  queries: { unit: query({ returns: t.uint(), handler: () => UNIT }) },
+});
+"#;
+const TO_CENTS: &str = ".upgrade(2, InEuros, (old) => ({ ...old, amount: 100 * old.amount }))";
+const WITH_NOTE: &str = r#".upgrade(3, InEuros, (old) => ({ ...old, note: "" }))"#;
+
+fn build(project: &Project, step: u32) -> String {
+    let index = |staged| {
+        format!(
+            r#".index("byOwner", t.string(), (it) => it.owner, {{ unique: true, staged: {staged} }})"#
+        )
+    };
+    let changes = match step {
+        1 => String::new(),
+        2 => TO_CENTS.to_owned(),
+        3 => format!("{TO_CENTS}{WITH_NOTE}{}", index(true)),
+        _ => format!(".version(3){}", index(false)),
+    };
+    let source = SOURCE
+        .replace("ROW_TYPE", if step < 3 { "InEuros" } else { "WithNote" })
+        .replace("NOTE", if step < 3 { "" } else { r#"note: """# })
+        .replace("CHANGES", &changes)
+        .replace("UNITS_PER_EURO", if step == 1 { "1" } else { "100" })
+        .replace("STATE_VERSION", &step.min(3).to_string())
+        .replace("SOURCE_OF_SUM", if step == 4 { "accounts.byOwner" } else { "accounts" });
+    project.set_module(&source);
+    let file = project.path(&format!("{step}.wasm"));
+    std::fs::rename(project.build(), &file).unwrap();
+    file.display().to_string()
+}
+
+struct Ledger {
+    cluster: Cluster,
+    calls: Cell<u64>,
+}
+
+impl Ledger {
+    async fn call(&self, name: &str, body: &str) -> String {
+        let number = self.calls.replace(self.calls.get() + 1);
+        let key = format!("{}-{number}", self.cluster.http_address(self.cluster.ids()[0]).port());
+        call(&self.cluster, number as usize, &format!("/v1/call/{name}"), &key, body).await
+    }
+
+    async fn pay(&self) {
+        let [from, to] = [7919, 104_729].map(|step| self.calls.get() * step % ACCOUNTS);
+        self.call("pay", &format!(r#"{{"from":{from},"to":{to}}}"#)).await;
+    }
+
+    async fn assert_sum(&self) {
+        assert_eq!(self.call("sum", "{}").await, (1000 * ACCOUNTS).to_string());
+    }
+
+    /// Deploys a module while payments run, and returns the output.
+    async fn deploy(&self, file: &str, flags: &[&str]) -> String {
+        let mut command =
+            self.cluster.quorate_command(&["--yes", "module", "deploy", file, "--wait", "10m"]);
+        command.args(flags);
+        let deploying = tokio::task::spawn_blocking(move || succeeded(&mut command));
+        while self.calls.get() > 0 && !deploying.is_finished() {
+            self.pay().await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        deploying.await.unwrap()
+    }
+
+    /// Returns the applied index, and the work that is left there.
+    async fn work(&self) -> Option<(u64, Option<TableWork>)> {
+        let (_, overview) =
+            self.cluster.get(self.cluster.leader().await?, "/v1/modules").await.ok()?;
+        let overview: ModuleOverview = serde_json::from_str(&overview).ok()?;
+        Some((overview.applied_index, overview.background.into_iter().find_map(|table| table.work)))
+    }
+
+    /// Kills the leader in the middle of the background work. Returns an index from that time.
+    async fn interrupt_work(&mut self) -> u64 {
+        let under_way = async || {
+            self.pay().await;
+            let (index, work) = self.work().await?;
+            (work.expect("the work has not ended").done > 0).then_some(index)
+        };
+        let index = wait_for("rows are being converted", under_way).await.unwrap();
+        let leader = self.cluster.wait_for_leader().await.unwrap();
+        self.cluster.kill_node(leader).unwrap();
+        self.assert_sum().await;
+        self.cluster.restart_node(leader).unwrap();
+        index
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
+    let project = Project::counter();
+    let modules = [1, 2, 3, 4].map(|step| build(&project, step));
+    let settings = Settings { module: "counter".to_owned(), http: true, ..Settings::default() };
+    let cluster = Cluster::start_with(settings.clone()).await.unwrap();
+    let mut ledger = Ledger { cluster, calls: Cell::new(0) };
+    let archive = project.path("archive").display().to_string();
+    let mut backup = ledger.cluster.quorate_command(&["backup", "run", "--to", &archive]);
+    let _backup = Process::spawn(&mut backup);
+    ledger.deploy(&modules[0], &["--mode", "reinstall", "--break-clients"]).await;
+    ledger.call("open", &ACCOUNTS.to_string()).await;
+
+    let mut middle = 0;
+    for module in &modules[1..] {
+        let output = ledger.deploy(module, &[]).await;
+        assert!(!output.contains(" steps"), "commands have waited for a migration: {output}");
+        if module != &modules[3] {
+            middle = ledger.interrupt_work().await;
+        }
+        ledger.assert_sum().await;
+    }
+    ledger.cluster.equal_hash().await.unwrap();
+
+    let data = project.path("restored");
+    let mut restore =
+        ledger.cluster.quorate_command(&["backup", "restore", "--from", &archive, "--yes"]);
+    restore
+        .args(["--before", &middle.to_string()])
+        .env("QUORATE_NODE__DATA_DIR", data.join("node-1"));
+    let (code, output) = run(&mut restore);
+    assert_eq!(code, Some(0), "{output}");
+    drop(ledger);
+    let cluster =
+        Cluster::start_with(Settings { nodes: 1, data: Some(data), ..settings }).await.unwrap();
+    let restored = Ledger { cluster, calls: Cell::new(0) };
+    // This module reads only converted rows, and the whole index.
+    restored.deploy(&modules[3], &[]).await;
+    restored.assert_sum().await;
+}

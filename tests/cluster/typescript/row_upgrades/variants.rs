@@ -1,0 +1,359 @@
+//! The same twelve versions of a module in Rust and in TypeScript, each in its simulator.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{ChildStdin, ChildStdout, Stdio};
+use std::time::Duration;
+
+use quorate_guest::Upgrade;
+use quorate_guest::prelude::*;
+use quorate_sim::Sim;
+use quorate_tests::Process;
+use serde_json::{Value, json};
+
+use crate::typescript::project::Project;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rows {
+    Euros,
+    /// Version 2 multiplies the amounts by 100.
+    Cents,
+    /// Version 3 multiplies them by 10, and adds a field.
+    Mills,
+    /// The same, but it no longer reads version 1.
+    MillsOnly,
+}
+
+/// The unique index of the field `tag`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TagIndex {
+    Absent,
+    Staged,
+    Readable,
+}
+
+pub(super) const ROWS: [Rows; 4] = [Rows::Euros, Rows::Cents, Rows::Mills, Rows::MillsOnly];
+pub(super) const TAG_INDEXES: [TagIndex; 3] =
+    [TagIndex::Absent, TagIndex::Staged, TagIndex::Readable];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Variant(pub(super) Rows, pub(super) TagIndex);
+
+pub(super) type Data = BTreeMap<Vec<u8>, Vec<u8>>;
+
+pub(super) trait Library {
+    /// Begins with empty data and the first variant.
+    fn start(&mut self);
+
+    fn deploy(&mut self, variant: Variant) -> Result<(), String>;
+
+    /// Returns the code of a refusal.
+    fn call(&mut self, command: &Value) -> Option<u32>;
+
+    /// Returns the rows as read by key, by a scan, and through each readable index.
+    fn view(&mut self) -> Value;
+
+    fn advance(&mut self, milliseconds: u64);
+
+    fn data(&mut self) -> Data;
+}
+
+#[derive(Serialize, Deserialize)]
+struct Row {
+    amount: u64,
+    tag: u8,
+    owner: u8,
+}
+
+#[derive(Serialize, Deserialize)]
+struct LaterRow {
+    amount: u64,
+    tag: u8,
+    owner: u8,
+    room: u8,
+}
+
+impl From<Row> for LaterRow {
+    fn from(Row { amount, tag, owner }: Row) -> Self {
+        Self { amount, tag, owner, room: 1 }
+    }
+}
+
+const CENTS: Upgrade<Row, Row> =
+    Upgrade::new(2, |row: Row| Row { amount: 100 * row.amount, ..row })
+        .back(|row| Row { amount: row.amount / 100, ..row });
+const MILLS: Upgrade<Row, LaterRow> =
+    Upgrade::new(3, |row: Row| LaterRow { amount: 10 * row.amount, ..row.into() })
+        .back(|LaterRow { amount, tag, owner, .. }| Row { amount: amount / 10, tag, owner });
+
+macro_rules! variant {
+    ($name:ident, $version:literal, $row:ty, [$($index:ident)?], $($versions:tt)*) => {
+        #[allow(dead_code, reason = "a variant has at most one index of the tag")]
+        mod $name {
+            use super::*;
+
+            const BY_OWNER: Index<u8, u32, $row> = Index::new("rows-by-owner", |row| Some(row.owner));
+            const READABLE: Index<u8, u32, $row> = Index::unique("rows-by-tag", |row| Some(row.tag));
+            const STAGED: Index<u8, u32, $row> = READABLE.staged();
+            const TABLE: Table<u32, $row> = Table::new("rows", &[&BY_OWNER $(, &$index)?]).rows_per_step(1)$($versions)*;
+
+            pub(super) struct Module;
+
+            #[module(name = "counter", state_version = $version, collections(TABLE))]
+            impl Module {
+                #[command]
+                fn put(cx: &mut Context<Self>, key: u32, amount: u64, tag: u8, owner: u8) -> Result<()> {
+                    TABLE.insert(cx, &key, &<$row>::from(Row { amount, tag, owner }))
+                }
+
+                #[command]
+                fn remove(cx: &mut Context<Self>, key: u32) -> Result<()> {
+                    TABLE.remove(cx, &key)
+                }
+
+                #[query]
+                fn view(cx: &ReadContext) -> Result<Vec<(u32, u64, u8, u8)>> {
+                    let get = |key| TABLE.get(cx, &key).transpose().map(|row| Ok((key, row?)));
+                    let mut rows: Vec<_> = (0..8).filter_map(get).collect();
+                    rows.extend(TABLE.iter(cx));
+                    rows.extend(TABLE.range_by(cx, &BY_OWNER, ..));
+                    if stringify!($($index)?) == "READABLE" {
+                        rows.extend(TABLE.range_by(cx, &READABLE, ..));
+                    }
+                    rows.into_iter().map(|row| row.map(|(key, row)| (key, row.amount, row.tag, row.owner))).collect()
+                }
+            }
+        }
+    };
+}
+
+macro_rules! variants {
+    ([$absent:ident $staged:ident $readable:ident], $version:literal, $row:ty, $($versions:tt)*) => {
+        variant!($absent, $version, $row, [], $($versions)*);
+        variant!($staged, $version, $row, [STAGED], $($versions)*);
+        variant!($readable, $version, $row, [READABLE], $($versions)*);
+    };
+}
+
+variants!([euros euros_staged euros_readable], 1, Row,);
+variants!([cents cents_staged cents_readable], 2, Row, .upgrades(&[&CENTS]));
+variants!([mills mills_staged mills_readable], 3, LaterRow, .upgrades(&[&CENTS, &MILLS]));
+variants!([only only_staged only_readable], 3, LaterRow, .version(2).upgrades(&[&MILLS]));
+
+/// A simulation of any of these modules.
+trait Running {
+    fn deploy(self: Box<Self>, variant: Variant) -> (Box<dyn Running>, Result<(), String>);
+
+    fn machine(&mut self) -> &mut quorate_sim::SimMachine;
+}
+
+impl<M: 'static> Running for Sim<M> {
+    fn deploy(
+        self: Box<Self>,
+        Variant(rows, index): Variant,
+    ) -> (Box<dyn Running>, Result<(), String>) {
+        macro_rules! choose {
+            ($($rows:ident: $absent:ident $staged:ident $readable:ident,)*) => {
+                match (rows, index) {
+                    $(
+                        (Rows::$rows, TagIndex::Absent) => upgrade::<M, $absent::Module>(*self),
+                        (Rows::$rows, TagIndex::Staged) => upgrade::<M, $staged::Module>(*self),
+                        (Rows::$rows, TagIndex::Readable) => upgrade::<M, $readable::Module>(*self),
+                    )*
+                }
+            };
+        }
+        choose! {
+            Euros: euros euros_staged euros_readable,
+            Cents: cents cents_staged cents_readable,
+            Mills: mills mills_staged mills_readable,
+            MillsOnly: only only_staged only_readable,
+        }
+    }
+
+    fn machine(&mut self) -> &mut quorate_sim::SimMachine {
+        Sim::machine(self)
+    }
+}
+
+fn upgrade<M: 'static, N: quorate_guest::native::ExportedModule>(
+    sim: Sim<M>,
+) -> (Box<dyn Running>, Result<(), String>) {
+    match sim.upgrade_to::<N>(b"") {
+        Ok(sim) => (Box::new(sim), Ok(())),
+        Err(failed) => (Box::new(failed.sim), Err(failed.why.to_string())),
+    }
+}
+
+#[derive(Default)]
+pub(super) struct InRust(Option<Box<dyn Running>>);
+
+impl InRust {
+    fn machine(&mut self) -> &mut quorate_sim::SimMachine {
+        self.0.as_mut().unwrap().machine()
+    }
+}
+
+impl Library for InRust {
+    fn start(&mut self) {
+        self.0 = Some(Box::new(Sim::native::<euros::Module>()));
+    }
+
+    fn deploy(&mut self, variant: Variant) -> Result<(), String> {
+        let (running, result) = self.0.take().unwrap().deploy(variant);
+        self.0 = Some(running);
+        result
+    }
+
+    fn call(&mut self, command: &Value) -> Option<u32> {
+        let result =
+            self.machine().command_without_session(command.to_string().as_bytes()).unwrap();
+        result.err().map(|failure| failure.code().unwrap())
+    }
+
+    fn view(&mut self) -> Value {
+        serde_json::from_slice(&self.machine().query(None, br#""view""#).unwrap().unwrap()).unwrap()
+    }
+
+    fn advance(&mut self, milliseconds: u64) {
+        self.machine().advance(Duration::from_millis(milliseconds)).unwrap();
+        assert_eq!(self.machine().failed_hooks(), []);
+    }
+
+    fn data(&mut self) -> Data {
+        self.machine().data()
+    }
+}
+
+const SOURCE: &str = r#"import { command, defineModule, query, t, table } from "quorate";
+
+const fields = { amount: t.uint(), tag: t.u8(), owner: t.u8() };
+const Row = t.object(fields);
+export const LaterRow = t.object({ ...fields, room: t.u8() });
+const rows = table("rows", t.u32(), ROW_TYPE).index("byOwner", t.u8(), (row) => row.owner)TAG_INDEX.rowsPerStep(1)VERSIONS;
+
+export default defineModule({
+  stateVersion: STATE_VERSION,
+  commands: {
+    put: command({ args: { key: t.u32(), ...fields }, handler: (cx, { key, ...row }) => rows.set(cx, key, { ...row, ROOM }) }),
+    remove: command({ args: { key: t.u32() }, handler: (cx, { key }) => rows.delete(cx, key) }),
+  },
+  queries: {
+    view: query({
+      returns: t.json(),
+      handler(cx) {
+        const byKey = [0, 1, 2, 3, 4, 5, 6, 7].map((key) => [key, rows.get(cx, key)] as const);
+        const all = [...byKey, ...rows.entries(cx), ...rows.byOwner.entries(cx), BY_TAG];
+        return all.flatMap(([key, row]) => (row ? [[key, row.amount, row.tag, row.owner]] : []));
+      },
+    }),
+  },
+});
+"#;
+const TO_CENTS: &str = ".upgrade(2, Row, (row) => ({ ...row, amount: 100 * row.amount }), \
+                        { back: (row) => ({ ...row, amount: row.amount / 100 }) })";
+const TO_MILLS: &str = ".upgrade(3, Row, (row) => ({ ...row, amount: 10 * row.amount, room: 1 }), \
+                        { back: ({ room, ...row }) => ({ ...row, amount: row.amount / 10 }) })";
+
+fn source(Variant(rows, index): Variant) -> String {
+    let (state_version, versions) = match rows {
+        Rows::Euros => (1, String::new()),
+        Rows::Cents => (2, TO_CENTS.to_owned()),
+        Rows::Mills => (3, format!("{TO_CENTS}{TO_MILLS}")),
+        Rows::MillsOnly => (3, format!(".version(2){TO_MILLS}")),
+    };
+    let options = format!("{{ unique: true, staged: {} }}", index == TagIndex::Staged);
+    let tag_index = format!(r#".index("byTag", t.u8(), (row) => row.tag, {options})"#);
+    SOURCE
+        .replace("ROW_TYPE", if state_version == 3 { "LaterRow" } else { "Row" })
+        .replace("ROOM", if state_version == 3 { "room: 1" } else { "" })
+        .replace("TAG_INDEX", if index == TagIndex::Absent { "" } else { &tag_index })
+        .replace(
+            "BY_TAG",
+            if index == TagIndex::Readable { "...rows.byTag.entries(cx)" } else { "" },
+        )
+        .replace("VERSIONS", &versions)
+        .replace("STATE_VERSION", &state_version.to_string())
+}
+
+pub(super) struct InTypeScript {
+    _simulator: Process,
+    steps: ChildStdin,
+    answers: BufReader<ChildStdout>,
+    project: Project,
+}
+
+fn file(Variant(rows, index): Variant) -> String {
+    format!("{rows:?}-{index:?}.wasm")
+}
+
+impl InTypeScript {
+    pub(super) fn build() -> Self {
+        let project = Project::counter();
+        for variant in
+            ROWS.into_iter().flat_map(|rows| TAG_INDEXES.map(|index| Variant(rows, index)))
+        {
+            project.set_module(&source(variant));
+            std::fs::rename(project.build(), project.path(&file(variant))).unwrap();
+        }
+        let first = file(Variant(Rows::Euros, TagIndex::Absent));
+        let mut run = project.quorate(&["module", "run", &first, "--interactive"]);
+        let mut simulator = Process::spawn(run.stdin(Stdio::piped()).stdout(Stdio::piped()));
+        let steps = simulator.stdin.take().unwrap();
+        let answers = BufReader::new(simulator.stdout.take().unwrap());
+        Self { _simulator: simulator, steps, answers, project }
+    }
+
+    fn step(&mut self, mut step: Value) -> Value {
+        step["sim"] = 0.into();
+        self.steps.write_all(format!("{step}\n").as_bytes()).unwrap();
+        let mut answer = String::new();
+        self.answers.read_line(&mut answer).unwrap();
+        answer.parse().unwrap()
+    }
+
+    fn succeed(&mut self, step: Value) -> Value {
+        let answer = self.step(step);
+        answer.get("ok").unwrap_or_else(|| panic!("{answer}")).clone()
+    }
+}
+
+impl Library for InTypeScript {
+    fn start(&mut self) {
+        self.step(json!({ "step": "stop" }));
+        self.succeed(json!({ "step": "start" }));
+    }
+
+    fn deploy(&mut self, variant: Variant) -> Result<(), String> {
+        let answer =
+            self.step(json!({ "step": "upgrade", "module": self.project.path(&file(variant)) }));
+        answer.get("ok").map(drop).ok_or_else(|| answer.to_string())
+    }
+
+    fn call(&mut self, command: &Value) -> Option<u32> {
+        let answer = self.step(json!({ "step": "call", "payload": command.to_string() }));
+        let code = || answer["error"]["code"].as_u64().unwrap_or_else(|| panic!("{answer}"));
+        answer.get("ok").is_none().then(|| code() as u32)
+    }
+
+    fn view(&mut self) -> Value {
+        self.succeed(json!({ "step": "query", "payload": r#""view""# }))
+            .as_str()
+            .unwrap()
+            .parse()
+            .unwrap()
+    }
+
+    fn advance(&mut self, milliseconds: u64) {
+        self.succeed(json!({ "step": "advance", "milliseconds": milliseconds }));
+    }
+
+    fn data(&mut self) -> Data {
+        let entries: Vec<[String; 2]> =
+            serde_json::from_value(self.succeed(json!({ "step": "data" }))).unwrap();
+        entries
+            .into_iter()
+            .map(|entry| entry.map(|digits| hex::decode(digits).unwrap()).into())
+            .collect()
+    }
+}
