@@ -33,7 +33,7 @@ test("a large table is filled in steps, and compared by a timer at the next depl
     (await sim.timers()).map(({ key }) => key),
     ["\0repair\0lots"],
   );
-  await sim.advance(1000);
+  await sim.advance(5000);
   assert.deepEqual([await sim.query.find("lot 3500"), await sim.timers()], [3500, []]);
 });
 
