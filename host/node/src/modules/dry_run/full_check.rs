@@ -247,13 +247,17 @@ impl<'a> FullCheck<'a> {
             return Ok(true);
         }
         let mut took = Duration::ZERO;
-        for _ in 0..ATTEMPTS_MAX {
+        let mut rounds = 0;
+        while rounds < ATTEMPTS_MAX {
             let began = self.deps.driver.now();
             let Some(keys) = self.round(dry_run, recheck).await? else { return Ok(false) };
             took = self.deps.driver.now().saturating_duration_since(began);
             if took <= SHORT_ROUND || keys <= SMALL_ROUND_KEYS {
                 return Ok(true);
             }
+            // The background work may write faster than the check reads, but it ends.
+            let timers = background::timers(&*self.deps.state.view())?;
+            rounds += u32::from(timers.iter().all(|timer| timer.has_failed));
         }
         if took > LONGEST_LAST_ROUND {
             return Err(Error::CheckUnfinished("commands write faster than it reads"));
