@@ -79,7 +79,7 @@ struct Ledger {
 impl Ledger {
     async fn call(&self, name: &str, body: &str) -> String {
         let number = self.calls.replace(self.calls.get() + 1);
-        let key = format!("{}-{number}", self.cluster.http_address(self.cluster.ids()[0]).port());
+        let key = format!("call-{number}");
         call(&self.cluster, number as usize, &format!("/v1/call/{name}"), &key, body).await
     }
 
@@ -139,7 +139,7 @@ async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
     let mut ledger = Ledger { cluster, calls: Cell::new(0) };
     let archive = project.path("archive").display().to_string();
     let mut backup = ledger.cluster.quorate_command(&["backup", "run", "--to", &archive]);
-    let _backup = Process::spawn(&mut backup);
+    let backup = Process::spawn(&mut backup);
     ledger.deploy(&modules[0], &["--mode", "reinstall", "--break-clients"]).await;
     ledger.call("open", &ACCOUNTS.to_string()).await;
 
@@ -162,10 +162,12 @@ async fn sum_stays_through_upgrades_killed_leaders_and_a_restore() {
         .env("QUORATE_NODE__DATA_DIR", data.join("node-1"));
     let (code, output) = run(&mut restore);
     assert_eq!(code, Some(0), "{output}");
-    drop(ledger);
+    // The restored cluster remembers the keys of earlier calls.
+    let calls = ledger.calls.clone();
+    drop((backup, ledger));
     let cluster =
         Cluster::start_with(Settings { nodes: 1, data: Some(data), ..settings }).await.unwrap();
-    let restored = Ledger { cluster, calls: Cell::new(0) };
+    let restored = Ledger { cluster, calls };
     // This module reads only converted rows, and the whole index.
     restored.deploy(&modules[3], &[]).await;
     restored.assert_sum().await;
