@@ -1,6 +1,6 @@
 //! Shares the apply thread between commands and the timers with which a module works through a table.
 //!
-//! One such step runs at a time. On an idle cluster, the next one follows at once. Otherwise commands first get
+//! Steps run one at a time. On an idle cluster, the next one follows at once. Otherwise commands first get
 //! several times as long as the step took.
 
 use std::time::Duration;

@@ -23,7 +23,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(10);
 /// The checks of the data on this node.
 #[derive(Debug, Default)]
 pub(in crate::modules) struct Checks {
-    /// One check runs at a time.
+    /// Checks run one at a time.
     newest: Option<Arc<CheckTask>>,
     /// Activations whose data a client has chosen not to check. Clients of release 0.1.2 have no other way to skip the
     /// check.
