@@ -7,7 +7,7 @@ use quorate_protocol::v2::{ClientMessage, ServerMessage};
 use quorate_raft::rpc::Kind;
 use tokio::time::{Instant, sleep};
 
-use crate::memory::{Cluster, done, set, wait_until};
+use crate::memory::{Cluster, LinkFaults, done, set, wait_until};
 
 /// Much shorter than the lease of 1 s.
 const AT_ONCE: Duration = Duration::from_millis(100);
@@ -185,4 +185,16 @@ async fn keep_alive_at_a_replaced_leader_counts_for_the_whole_timeout() {
     assert_eq!(cluster.hosts[&2].sessions().await.len(), 1);
     sleep(SETTLE_TIME).await;
     assert!(cluster.hosts[&2].sessions().await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_serves_if_a_round_trip_is_longer_than_the_interval_of_heartbeats() {
+    let cluster = Cluster::start_with_latency(0, |_, _| ()).await;
+    let (mut client, _) = cluster.create_session().await;
+    cluster.network.set_link_faults(LinkFaults { delay_ms: (125, 125), ..LinkFaults::default() });
+    for number in 1..=3 {
+        // Only heartbeats keep the lease of an idle leader.
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(client.call(number, set("a", "1")).await, done());
+    }
 }

@@ -44,8 +44,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.vote().map(to_raft_vote))
     }
 
-    /// Returns no entries if `start` is purged, so that openraft sends a snapshot. It does not
-    /// check that the entries begin at `start`.
+    /// Returns no entries if `start` is purged, because openraft does not check that the entries begin there.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         to_raft_entries(self.read_piece(start..end).await?)
     }

@@ -64,8 +64,15 @@ async fn start_parts(
     let (driver, metrics) = (applier.driver.clone(), Arc::clone(&applier.metrics));
     let state = applier.state.clone();
     let (node, peers) = (local_node.name().node, Peers::default());
-    let network =
-        Network::new(local_node, transport, log.clone(), peers.clone(), driver.clone(), metrics);
+    let network = Network::new(
+        local_node,
+        transport,
+        log.clone(),
+        peers.clone(),
+        driver.clone(),
+        metrics,
+        *options.timing,
+    );
     let (state_machine, run_apply_loop, apply_loop) =
         StateMachineAdapter::new(applier, log.clone(), Arc::clone(&failure));
     let apply_thread = driver.thread("quorate-apply", options.stack_bytes, run_apply_loop);

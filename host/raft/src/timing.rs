@@ -22,6 +22,12 @@ impl Timing {
         self.election_max / 2
     }
 
+    /// Returns the time for which a leader waits for the answer to a heartbeat. It sends one after the other, so two
+    /// round trips must fit into a lease.
+    pub(crate) fn round_trip_max(&self) -> Duration {
+        self.heartbeat.max(self.lease() / 2)
+    }
+
     /// Returns the shortest and the longest random wait after the lease.
     ///
     /// openraft also uses the longest wait as the lease, and the shortest as the time limit of a

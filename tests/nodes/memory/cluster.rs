@@ -11,6 +11,8 @@ use quorate_node::config::JoinToken;
 use quorate_protocol::v2::{RejectReason, ServerMessage, SessionCloseReason};
 use quorate_raft::types::NodeId;
 use quorate_storage::memory_disk::MemoryDisk;
+use rand_chacha::ChaCha12Rng;
+use rand_core::SeedableRng as _;
 
 use super::client::creation;
 use super::{ClientConnection, Host, Network, NodeSetup, SessionCredentials, wait_until};
@@ -42,7 +44,20 @@ impl Cluster {
 
     /// Like [`Cluster::start`]. Each start of a node calls `configure`.
     pub async fn start_with(configure: impl Fn(NodeId, &mut NodeSetup) + 'static) -> Self {
-        let mut cluster = Self::new(configure);
+        Self::new(configure).start_all().await
+    }
+
+    /// Like [`Cluster::start_with`], but each message takes some random milliseconds.
+    pub async fn start_with_latency(
+        seed: u64,
+        configure: impl Fn(NodeId, &mut NodeSetup) + 'static,
+    ) -> Self {
+        let network = Network::random(ChaCha12Rng::seed_from_u64(seed), Box::new(|_, _| ()));
+        Self { network, ..Self::new(configure) }.start_all().await
+    }
+
+    async fn start_all(self) -> Self {
+        let mut cluster = self;
         for node in 1..=NODES {
             cluster.start_node(node, MemoryDisk::new()).await;
         }

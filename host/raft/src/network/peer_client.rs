@@ -36,6 +36,7 @@ use super::pacing::Pacing;
 use super::stalls::Patience;
 use super::votes::Votes;
 use super::{Lane, Link, LinkError, Transport};
+use crate::timing::Timing;
 
 pub(super) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
@@ -48,6 +49,7 @@ pub struct Network {
     driver: Driver,
     metrics: Arc<Metrics>,
     peers: Peers,
+    timing: Timing,
 }
 
 /// Facts about the peers that the network collects for the rest of the node. Cheap to clone. All
@@ -101,8 +103,9 @@ impl Network {
         peers: Peers,
         driver: Driver,
         metrics: Arc<Metrics>,
+        timing: Timing,
     ) -> Self {
-        Self { local_node, transport, log, driver, metrics, peers }
+        Self { local_node, transport, log, driver, metrics, peers, timing }
     }
 
     fn client(&self, target: NodeId, node: &Member, appends: Appends) -> PeerNetwork {
@@ -241,13 +244,13 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Rpc<AppendResult<TypeConfig>> {
         let started = self.network.driver.now();
         let body = rpc::encode_append(&request);
         // openraft sends the next heartbeat only after this call has ended.
-        let answer =
-            timeout(option.hard_ttl(), self.call(Lane::Control, Kind::Append, &body)).await;
+        let time_max = self.network.timing.round_trip_max();
+        let answer = timeout(time_max, self.call(Lane::Control, Kind::Append, &body)).await;
         let answer = answer.map_err(|late| RPCError::Network(NetworkError::new(&late)))?;
         let answer = answer.map_err(rpc_error)?;
         let (answer, report) = rpc::decode_appended(&answer).map_err(undecodable)?;
