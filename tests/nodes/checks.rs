@@ -7,10 +7,13 @@ use quorate_core::stored_modules::hash_of;
 use quorate_gateway::ProposalRefused;
 use quorate_node::modules::{ActivationRequest, ModuleManager};
 use quorate_protocol::v2::Outcome;
-use quorate_tests::tally::Tally;
+use quorate_tests::tally::{Tally, counted};
+use rand_chacha::ChaCha12Rng;
+use rand_core::{Rng as _, SeedableRng as _};
+use tokio::time::{sleep, timeout};
 
 use crate::memory::{ClientConnection, Cluster};
-use crate::modules::{at_leader, leader, request};
+use crate::modules::{active_module, at_leader, leader, request};
 
 /// The active module writes values of 8 bytes.
 async fn start(value_bytes: u32) -> (Cluster, ClientConnection, ActivationRequest) {
@@ -48,7 +51,7 @@ async fn hold_keeps_commands_behind_its_operation_and_ends_by_itself() {
         let hold = gateway.hold().await.unwrap();
         let last_entry = host.last_entry();
         let propose = async {
-            tokio::time::sleep(Duration::from_secs(seconds)).await;
+            sleep(Duration::from_secs(seconds)).await;
             hold.propose(remove.clone()).await.map(|proposed| proposed.index)
         };
         let (proposed, outcome) = tokio::join!(propose, client.call(request, b"a".to_vec()));
@@ -95,4 +98,53 @@ async fn skipped_check_lets_the_activation_through() {
     let manager = at_leader(&cluster).await;
     assert_eq!(manager.check(&activation, false, &[]).await.unwrap().data, None);
     manager.check_and_activate(&activation, &[]).await.unwrap();
+}
+
+/// Deploys version 2, while a client writes a value that it cannot read, and the leader may die. All this happens at
+/// random times. Returns true if version 2 has become active.
+async fn race_of_a_write_and_a_deployment(seed: u64) -> bool {
+    let mut random = ChaCha12Rng::seed_from_u64(seed);
+    let [write_after, kill_after] =
+        [100, 200].map(|most| Duration::from_millis(random.next_u64() % most));
+    let mut cluster = Cluster::start_with_latency(seed, |_, setup| setup.use_tally()).await;
+    let (client, session) = cluster.create_session().await;
+    let code = Tally { value_bytes: Some(16), ..Tally::new(2, 1) }.wasm();
+    let activation = request(hash_of(&code));
+    let first_leader = cluster.leader().await;
+    let manager = at_leader(&cluster).await;
+    manager.upload(code).await.unwrap();
+
+    let write = async {
+        sleep(write_after).await;
+        client.command(1, b"a".to_vec()).await;
+    };
+    let deploy = manager.check_and_activate(&activation, &[]);
+    let is_interrupted = timeout(kill_after, async { tokio::join!(deploy, write) }).await.is_err();
+    drop(manager);
+    if is_interrupted {
+        let disk = cluster.kill_node(first_leader).await;
+        cluster.new_leader(first_leader).await;
+        cluster.start_node(first_leader, disk).await;
+        if let Err(error) = at_leader(&cluster).await.check_and_activate(&activation, &[]).await {
+            assert_eq!(error.code(), "module-data-unreadable", "seed {seed}: {error}");
+        }
+    }
+
+    // A repeated command gets its first response, which names the version that has run it.
+    let outcome = cluster.resume(&session).await.call(1, b"a".to_vec()).await;
+    let is_active = active_module(leader(&cluster).await) == activation.hash;
+    let version = if is_active { 2 } else { 1 };
+    assert_eq!(outcome, Outcome::Success { payload: counted(version, 1) }, "seed {seed}");
+    is_active
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "soak"]
+async fn no_unchecked_write_precedes_an_activation() {
+    const RACES: u64 = 60;
+    let mut activations = 0;
+    for seed in 0..RACES {
+        activations += u64::from(race_of_a_write_and_a_deployment(seed).await);
+    }
+    assert!((1..RACES).contains(&activations), "{activations} activations have won the race");
 }

@@ -22,6 +22,8 @@ pub(super) const CI: &[&str] = &[
     // Killed nodes, and nodes with different data.
     "faults::crash::kill::",
     "consistency_checks::",
+    // Writes and killed leaders during the check of a deployment.
+    "checks::",
     // The calculations of `tools/bench`.
     "compare::ratios::tests::",
     "long::tests::",

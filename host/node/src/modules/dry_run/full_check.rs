@@ -32,7 +32,7 @@ const SHORT_ROUND: Duration = Duration::from_millis(100);
 const SMALL_ROUND_KEYS: usize = 200;
 /// If the rounds do not get that short, commands may wait for one of this length.
 const LONGEST_LAST_ROUND: Duration = Duration::from_secs(1);
-/// A migration of at most this many values is tried again while commands wait.
+/// A quick migration of at most this many values is tried again while commands wait.
 const SMALL_DATA_VALUES: u64 = 1000;
 /// Interval at which an idle check collects the changed keys, or looks at the background work.
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
@@ -59,13 +59,18 @@ pub(super) struct FullCheck<'a> {
     deps: &'a ManagerDeps,
     task: &'a CheckTask,
     changed: Mutex<ChangedData<'a>>,
+    had_room: bool,
 }
 
 impl Watcher for FullCheck<'_> {
     fn goes_on(&self, progress: u64) -> bool {
         self.task.advance(progress);
         self.changed.lock().collect();
-        self.task.is_wanted(self.deps.driver.now()) && self.deps.gateway.is_serving()
+        // The pages that commands free are not used again while the check holds its view.
+        let has_filled_disk = self.had_room && self.deps.reserve.is_low();
+        !has_filled_disk
+            && self.task.is_wanted(self.deps.driver.now())
+            && self.deps.gateway.is_serving()
     }
 }
 
@@ -76,7 +81,8 @@ impl<'a> FullCheck<'a> {
         task: &'a CheckTask,
         candidate: &DryRunCandidate,
     ) -> Clearance {
-        let check = Self { deps, task, changed: Mutex::new(ChangedData::new(deps)) };
+        let changed = Mutex::new(ChangedData::new(deps));
+        let check = Self { deps, task, changed, had_room: !deps.reserve.is_low() };
         let dry_run = DryRun::new(deps, candidate, &check).await?;
         for attempt in 0..ATTEMPTS_MAX {
             let (verdict, mut recheck) = check.check_newest_view(&dry_run).await?;
@@ -122,13 +128,14 @@ impl<'a> FullCheck<'a> {
     async fn check_newest_view(&self, dry_run: &DryRun<'_>) -> Result<(Verdict, Recheck), Error> {
         loop {
             let view = self.changed.lock().begin();
+            let has_work = has_running_work(&*view)?;
             match self.try_activation(dry_run, view).await? {
                 Trial::Succeeded { copy, pause } => {
                     return self.check_copy(dry_run, &copy, pause).await;
                 }
-                Trial::Failed { why, .. }
-                    if background::is_too_early(&why)
-                        && self.wait_for_background_work(dry_run).await? => {}
+                Trial::Failed { why, .. } if has_work && background::is_too_early(&why) => {
+                    self.wait_for_background_work(dry_run).await?;
+                }
                 // The real activation fails as quickly, and all nodes then know the reason.
                 Trial::Failed { steps: 1, .. } => {
                     return Ok((
@@ -182,19 +189,17 @@ impl<'a> FullCheck<'a> {
         })
     }
 
-    /// Returns false if there was no work that could be waited for.
-    async fn wait_for_background_work(&self, dry_run: &DryRun<'_>) -> Result<bool, Error> {
-        let mut has_waited = false;
+    /// Returns when all work has ended or fails.
+    async fn wait_for_background_work(&self, dry_run: &DryRun<'_>) -> Result<(), Error> {
         loop {
             let view: Arc<dyn StateView> = self.deps.state.view();
+            if !has_running_work(&*view)? {
+                return Ok(());
+            }
             let tables = background::activities(&view, &dry_run.modules)?;
             drop(view);
             let running: Vec<_> =
                 tables.iter().flat_map(|table| &table.work).filter(|work| !work.failing).collect();
-            if running.is_empty() {
-                return Ok(has_waited);
-            }
-            has_waited = true;
             let total = running.iter().map(|work| work.done + work.rows_left()).sum();
             self.task.begin_stage(CheckStage::Waiting, Some(total));
             self.ensure_wanted(running.iter().map(|work| work.done).sum())?;
@@ -216,10 +221,11 @@ impl<'a> FullCheck<'a> {
         self.task.begin_stage(CheckStage::Comparing, Some(size.values));
         let migrates = dry_run.compare_data(copy, None, &mut report)?;
         self.ensure_wanted(0)?;
+        let is_quick = Duration::from_millis(pause.milliseconds) <= LONGEST_LAST_ROUND;
         let recheck = if !migrates {
             // The real preparation repairs the same indexes as the one on the copy.
             Recheck::ChangedKeys { compares_indexes: !copy.has_changed_collections() }
-        } else if size.entries <= SMALL_DATA_VALUES {
+        } else if size.entries <= SMALL_DATA_VALUES && is_quick {
             Recheck::Everything
         } else {
             let warning = "the rows that commands write after the start of the check are migrated without one";
@@ -256,8 +262,7 @@ impl<'a> FullCheck<'a> {
                 return Ok(true);
             }
             // The background work may write faster than the check reads, but it ends.
-            let timers = background::timers(&*self.deps.state.view())?;
-            rounds += u32::from(timers.iter().all(|timer| timer.has_failed));
+            rounds += u32::from(!has_running_work(&*self.deps.state.view())?);
         }
         if took > LONGEST_LAST_ROUND {
             return Err(Error::CheckUnfinished("commands write faster than it reads"));
@@ -306,6 +311,10 @@ impl<'a> FullCheck<'a> {
         self.ensure_wanted(0)?;
         Ok(Some(report))
     }
+}
+
+fn has_running_work(state: &dyn StateView) -> Result<bool, Error> {
+    Ok(background::timers(state)?.iter().any(|timer| !timer.has_failed))
 }
 
 #[derive(Default)]
