@@ -37,6 +37,7 @@ const Tag = {
   rewriteValues: 17,
   showKey: 18,
   describeBackgroundWork: 19,
+  rewriteInOwnVersion: 20,
 } as const;
 
 /** Reads the fields of the input in order. */
@@ -144,7 +145,9 @@ function event(module: Module, versions: StateVersions, cx: Context, tag: number
     case Tag.describeTypes:
       return describeTypes(versions.upgradesFrom[0] ?? versions.current, module.dropped);
     case Tag.rewriteValues:
-      return rewriteValues(input.integer(4), input.rest());
+      return rewriteValues(input.integer(4), input.rest(), { runsUpgrades: true });
+    case Tag.rewriteInOwnVersion:
+      return rewriteValues(input.integer(4), input.rest(), { runsUpgrades: false });
     case Tag.showKey:
       return showKey(input.integer(4), input.rest());
     case Tag.describeBackgroundWork:

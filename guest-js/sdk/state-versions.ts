@@ -66,19 +66,27 @@ export class StateVersions {
     };
   }
 
-  /** Only one migration runs. So this refuses a migration that would leave out another one. */
+  /** Only one migration runs. So this refuses a migration that would leave out another one, or an upgrade. */
   #find(migrations: Migrations, direction: "from" | "to", other: number): Migration {
     const found = migrations.get(other);
     if (!found) throw new Refusal(Refusal.NO_MIGRATION, `no migration ${direction} state version ${other}`);
     const isSkipped = (version: number) => other < version && found.own <= version && version < this.current;
     const skipped = [...migrations.keys()].find(isSkipped);
-    if (skipped === undefined) return found.migrate;
     const whole = `${other}: { ${direction === "from" ? "to" : "from"}: ${this.current}, migrate }`;
-    throw new Refusal(
-      Refusal.NO_MIGRATION,
-      `the migration ${direction} ${other} would skip the one ${direction} ${skipped}: ` +
-        `deploy state version ${skipped} first. If it goes all the way, write ${whole}`,
-    );
+    const refusal = (what: string, first: number) =>
+      new Refusal(
+        Refusal.NO_MIGRATION,
+        `the migration ${direction} ${other} would skip ${what}: ` +
+          `deploy state version ${first} first. If it goes all the way, write ${whole}`,
+      );
+    if (skipped !== undefined) throw refusal(`the one ${direction} ${skipped}`, skipped);
+    // The migration writes rows of the newest version. On the way back, it reads them.
+    for (const { versions } of registry.stored) {
+      if (!versions || versions.newest <= found.own) continue;
+      if (direction === "to" && versions.goesBackTo(other)) continue;
+      throw refusal(`the upgrade to version ${versions.newest}`, found.own);
+    }
+    return found.migrate;
   }
 }
 

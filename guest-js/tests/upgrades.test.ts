@@ -8,6 +8,7 @@ import shop2, { mails } from "./modules/shop-2.ts";
 import shop3 from "./modules/shop-3.ts";
 import shop4 from "./modules/shop-4.ts";
 import unmigrated from "./modules/shop-unmigrated.ts";
+import withUpgrade from "./modules/shop-upgraded.ts";
 
 const [FIRST, SECOND, THIRD] = [{ module: "shop-1" }, { module: "shop-2" }, { module: "shop-3" }];
 
@@ -97,4 +98,9 @@ test("a migration that would skip another one is refused, unless it goes all the
   );
   const second = await sim.upgrade(shop3, THIRD);
   await second.upgrade(shop4, { module: "shop-4" });
+});
+
+test("a migration that would skip an upgrade is refused", async () => {
+  const skipping = (await start(1)).upgrade(withUpgrade, { module: "shop-upgraded" });
+  await assert.rejects(skipping, /the migration from 1 would skip the upgrade to version 3/);
 });

@@ -170,8 +170,9 @@ fn operation<M: Module>(
         (Export::Apply, Call::DescribeTypes, _) => {
             return Ok(Returned::Response(stored::describe::<M>()));
         }
-        (Export::Apply, Call::RewriteValues { position, values }, _) => {
-            return Ok(Returned::Response(stored::rewrite_values::<M>(position, &values)));
+        (Export::Apply, Call::RewriteValues { position, values, runs_upgrades }, _) => {
+            let rewritten = stored::rewrite_values::<M>(position, &values, runs_upgrades);
+            return Ok(Returned::Response(rewritten));
         }
         (Export::Apply, Call::ShowKey { position, key }, _) => {
             return Ok(Returned::Response(stored::show_key::<M>(position, key)));

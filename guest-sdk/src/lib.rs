@@ -249,7 +249,7 @@ pub mod __private {
     pub use crate::messages::relay;
     pub use crate::messages::{MessageHandler, MessageType, Messaging, RefusalHandler, protocol};
     pub use crate::place::{PARTITIONS_MAX, PLACE_KEY, placed_argument};
-    pub use crate::state_versions::refuse_jump;
+    pub use crate::state_versions::{refuse_jump, refuse_skipped_upgrade};
     pub use crate::store::row_versions::RowVersions;
     pub use crate::store::schedules::{Cron, Schedule};
     pub use crate::store::typed_jobs::DoneJob;

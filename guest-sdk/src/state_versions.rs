@@ -88,3 +88,23 @@ const fn contains(versions: &[u32], version: u32) -> bool {
 pub fn refuse_jump(message: &str) -> Result<()> {
     Err(Error::reserved(Error::NO_MIGRATION, message))
 }
+
+/// Refuses a migration between the state versions `other` and `own`, if a table has changed its rows after `own`.
+///
+/// # Errors
+/// If the migration would take the rows of that later version for its own.
+pub fn refuse_skipped_upgrade<M: Module>(other: u32, own: u32, is_down: bool) -> Result<()> {
+    let is_undone = |table: &RowVersions| is_down && table.goes_back_to(other);
+    let is_skipped = |table: &&RowVersions| table.newest() > own && !is_undone(table);
+    let Some(table) = M::__ROW_VERSIONS.iter().find(is_skipped) else { return Ok(()) };
+    let (newest, current) = (table.newest(), M::STATE_VERSION);
+    let (direction, whole) = if is_down {
+        ("to", format!("migrate_down(from = {current}, to = {other})"))
+    } else {
+        ("from", format!("migrate(from = {other}, to = {current})"))
+    };
+    refuse_jump(&format!(
+        "the migration {direction} {other} would skip the upgrade to version {newest}: deploy state version {own} \
+         first. If it goes all the way, write #[{whole}]"
+    ))
+}

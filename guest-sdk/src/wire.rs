@@ -62,6 +62,8 @@ pub(crate) enum Call<'a> {
     RewriteValues {
         position: u32,
         values: Vec<&'a [u8]>,
+        /// Otherwise each row keeps its version.
+        runs_upgrades: bool,
     },
     ShowKey {
         position: u32,
@@ -173,7 +175,8 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
         14 => Call::CheckData { start: reader.rest(), is_prepared: false },
         15 => Call::Describe,
         16 => Call::DescribeTypes,
-        17 => Call::RewriteValues {
+        17 | 20 => Call::RewriteValues {
+            runs_upgrades: tag == 17,
             position: reader.u32()?,
             values: std::iter::from_fn(|| reader.bytes()).collect(),
         },

@@ -14,7 +14,7 @@ import { type Bounds, Range } from "./range.ts";
 import { withoutVersion } from "./row-versions.ts";
 import { put, remove } from "./store.ts";
 import { declareStored } from "./stored.ts";
-import { isConverting, readRecord, stillConverting } from "./table-record.ts";
+import { requireOneVersion } from "./table-record.ts";
 
 const { getAs, toJsonAs, toKeyAs } = host;
 
@@ -87,9 +87,7 @@ export class StoredMap<K, V> extends Keyed<K> {
    */
   migrate<W>(_cx: Context, old: AnyType<W>, toNew: (old: W, key: K) => V): void {
     const oldValues = valuesOf(this.name, old);
-    const record = readRecord(this.name);
-    // One function cannot convert rows of two types.
-    if (record && isConverting(record)) throw stillConverting(this.name);
+    requireOneVersion(this.name);
     const convertValue = (key: Bytes, value: Bytes, budget: Budget) => {
       const bytes = this.storedValues.encode(
         synchronous(toNew(oldValues.decode(withoutVersion(value)), this.storedKeys.decode(key))),

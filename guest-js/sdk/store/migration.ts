@@ -11,7 +11,7 @@ import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES, visit } from "./budget.ts";
 import { prefixOf } from "./collection.ts";
 import { checkKey, effectCount, put, remove, writeCount } from "./store.ts";
-import { deleteRecord } from "./table-record.ts";
+import { deleteRecord, requireOneVersion } from "./table-record.ts";
 
 export interface MigrationStep {
   readonly from: number;
@@ -87,6 +87,7 @@ export function forgetVersions(name: string): Pass {
 export function rename(oldName: string, name: string, then: Pass[] = []): void {
   const [old, prefix] = [prefixOf(oldName), prefixOf(name)];
   if (old === prefix) return;
+  requireOneVersion(oldName);
   const move = (key: Bytes, value: Bytes) => {
     const moved = checkKey(prefix + key.slice(old.length));
     if (host.has(moved)) {

@@ -95,6 +95,13 @@ export class RowVersions<V> implements Values<V> {
     return json;
   }
 
+  /** Decodes a row with the old type of its next upgrade, if it needs one, and encodes it again. */
+  rewriteOld(stored: Bytes): Bytes | undefined {
+    const version = this.#knownVersionOf(stored);
+    const values = this.upgrades.find((upgrade) => upgrade.version > version)?.oldValues;
+    return values && withVersion(version, values.encode(values.decode(withoutVersion(stored))));
+  }
+
   /** Returns true if there are upgrades after the state version `target`, and each has a way back. */
   goesBackTo(target: number): boolean {
     const later = this.upgrades.filter(({ version }) => version > target);

@@ -56,8 +56,8 @@ export function describeTypes(upgradesFrom: number, dropped: readonly string[] =
   return host.toUtf8(JSON.stringify(description));
 }
 
-/** Decodes each value, and encodes it again. */
-export function rewriteValues(position: number, input: Bytes): Bytes {
+/** Decodes each value, and encodes it again. Without the upgrades, each row keeps its version. */
+export function rewriteValues(position: number, input: Bytes, options: { runsUpgrades: boolean }): Bytes {
   const { name, value: type, versions } = registry.stored[position] as Stored;
   const values = versions ?? (type && valuesOf(name, type));
   const response = [];
@@ -66,7 +66,8 @@ export function rewriteValues(position: number, input: Bytes): Bytes {
     const value = input.slice(at + 4, end);
     at = end;
     try {
-      const bytes = values ? values.encode(values.decode(value)) : "";
+      const old = options.runsUpgrades ? undefined : versions?.rewriteOld(value);
+      const bytes = old ?? (values ? values.encode(values.decode(value)) : "");
       response.push(host.toLittleEndian(bytes.length, 4), bytes);
     } catch {
       response.push(UNREADABLE);

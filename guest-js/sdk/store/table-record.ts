@@ -46,3 +46,9 @@ export function hasWork(record: TableRecord): boolean {
 export function stillConverting(table: string): Refusal {
   return new Refusal(Refusal.WORK_PENDING, `the active module is still converting the rows of ${table}`);
 }
+
+/** Fails while a table has rows of several versions, because a migration would take them all for one type. */
+export function requireOneVersion(table: string): void {
+  const record = readRecord(table);
+  if (record && isConverting(record)) throw stillConverting(table);
+}

@@ -317,10 +317,14 @@ fn migrations(module: &Module, hooks: &[&Hook], list: &str, field: &str) -> Opti
         let call = call(hook, &["__step"]);
         let refusal = jump(hook, hooks, module.state_version)
             .map(|message| quote!(::quorate_guest::__private::refuse_jump(#message)?;));
+        let check = hook.migration.map(|MigrationSpan { other, own }| {
+            let is_down = hook.kind != "migrate";
+            quote!(::quorate_guest::__private::refuse_skipped_upgrade::<Self>(#other, #own, #is_down)?;)
+        });
         if is_unit(&hook.result) {
-            quote!({ #refusal #call; #done })
+            quote!({ #refusal #check #call; #done })
         } else {
-            quote!({ #refusal #call })
+            quote!({ #refusal #check #call })
         }
     });
     Some(quote! {

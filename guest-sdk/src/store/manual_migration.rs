@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::module::Module;
 use crate::store::atomic::Writes;
 use crate::store::cursor::Bounds;
-use crate::store::migration::moved_key;
+use crate::store::migration::{moved_key, require_one_version};
 use crate::store::{Item, Key, Map, Name};
 
 /// A call stops after the entry that reaches this number of bytes. Its writes then fit into an
@@ -212,6 +212,7 @@ fn move_entries<M: Module>(
     if old.0 == new.0 {
         return Ok(0);
     }
+    require_one_version(cx, old)?;
     let entries = Bounds::all(old).first(cx.store(), limit, BATCH_BYTES_MAX)?;
     let (count, mut writes) = (entries.len() as u32, Writes::default());
     for (stored, value) in entries {

@@ -116,11 +116,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         let name = self.name();
         run(cx, name, |cx, (is_converted, mut from), budget| {
             if !is_converted {
-                // One function cannot convert rows of two types.
-                if TableRecord::read(cx.store(), name)?.is_some_and(|record| record.is_converting())
-                {
-                    return Err(still_converting(name));
-                }
+                require_one_version(cx, name)?;
                 let next = visit(cx, name, &from, budget, |cx, stored, value, budget| {
                     let old = decode_any_version::<W, C>(name, value)?;
                     let new = convert(cx, name.decode_key(stored)?, old)?;
@@ -136,6 +132,14 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
             }
             Ok(repair(cx, &from, budget)?.map(|next| (true, next)))
         })
+    }
+}
+
+/// Fails while a table has rows of several versions, because a migration would take them all for one type.
+pub(super) fn require_one_version(cx: &ReadContext<'_>, name: Name) -> Result<()> {
+    match TableRecord::read(cx.store(), name)? {
+        Some(record) if record.is_converting() => Err(still_converting(name)),
+        _ => Ok(()),
     }
 }
 
@@ -162,6 +166,7 @@ impl<M: Module> Context<'_, M> {
             return Ok(());
         }
         let (old, new) = (Name::new(old), Name::new(new));
+        require_one_version(self, old)?;
         each_entry(self, old, |cx, stored, value, _| {
             let moved = moved_key(cx, stored, old, new)?;
             cx.store_mut().put(&moved, value)?;

@@ -70,6 +70,8 @@ pub trait ConvertRow: Sync + RefUnwindSafe {
 
     fn back(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>>;
 
+    fn rewrite_old(&self, json: &[u8]) -> Option<Vec<u8>>;
+
     fn describe_old_type(&self) -> String;
 }
 
@@ -93,6 +95,14 @@ impl<Old, New> Upgrade<Old, New> {
     }
 }
 
+impl AnyUpgrade {
+    /// Decodes a stored row with the old type, and encodes it again.
+    pub(super) fn rewrite_old(&self, stored: &[u8]) -> Option<Vec<u8>> {
+        let (version, json) = split_version(stored);
+        Some(with_version(version, self.functions.rewrite_old(json)?))
+    }
+}
+
 impl<F: ?Sized> fmt::Debug for AnyUpgrade<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Upgrade").field(&self.version).finish()
@@ -110,6 +120,11 @@ where
 
     fn back(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>> {
         convert(Name(table), json, self.back.expect("only an upgrade with a way back is undone"))
+    }
+
+    fn rewrite_old(&self, json: &[u8]) -> Option<Vec<u8>> {
+        let old: Old = Json::decode(json).ok()?;
+        Json::encode(&old).ok()
     }
 
     fn describe_old_type(&self) -> String {
@@ -176,6 +191,12 @@ impl RowVersions {
         None
     }
 
+    /// Returns the first upgrade that a stored row needs.
+    pub(super) fn next_upgrade(self, stored: &[u8]) -> Option<&'static AnyUpgrade> {
+        let (version, _) = split_version(stored);
+        self.upgrades.iter().copied().find(|upgrade| upgrade.version > version)
+    }
+
     pub(super) fn decode<V, C: Codec<V>>(self, table: Name, stored: &[u8]) -> Result<V> {
         table.decode_value::<V, C>(&self.upgraded(table, stored)?)
     }
@@ -202,7 +223,7 @@ impl RowVersions {
     }
 
     /// Returns true if there are upgrades after the state version `target`, and each has a way back.
-    pub(super) fn goes_back_to(self, target: u32) -> bool {
+    pub(crate) fn goes_back_to(self, target: u32) -> bool {
         let mut later = self.upgrades.iter().filter(|upgrade| upgrade.version > target);
         self.oldest <= target && self.newest() > target && later.all(|upgrade| upgrade.has_back)
     }

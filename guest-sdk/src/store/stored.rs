@@ -59,7 +59,10 @@ impl Stored {
     }
 
     /// Returns a value as this module would store it, if it can read the value.
-    fn rewritten(&self, value: &[u8]) -> Option<Vec<u8>> {
+    fn rewritten(&self, value: &[u8], runs_upgrades: bool) -> Option<Vec<u8>> {
+        if !runs_upgrades && let Some(upgrade) = self.versions.next_upgrade(value) {
+            return upgrade.rewrite_old(value);
+        }
         let upgraded = self.versions.upgraded(Name(self.name), value).ok()?;
         Some(with_version(self.versions.newest(), (self.rewrite)(&upgraded)?))
     }
@@ -137,10 +140,14 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     .into_bytes()
 }
 
-pub(crate) fn rewrite_values<M: Module>(position: u32, values: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn rewrite_values<M: Module>(
+    position: u32,
+    values: &[&[u8]],
+    runs_upgrades: bool,
+) -> Vec<u8> {
     let stored = all::<M>()[position as usize];
     let mut response = Vec::new();
-    for value in values.iter().map(|value| stored.rewritten(value)) {
+    for value in values.iter().map(|value| stored.rewritten(value, runs_upgrades)) {
         response.extend(value.as_ref().map_or(u32::MAX, |it| it.len() as u32).to_le_bytes());
         response.extend(value.unwrap_or_default());
     }

@@ -1,5 +1,6 @@
 //! Deployments after which the same bytes would mean something else, and those that only move values.
 
+use quorate_guest::Upgrade;
 use quorate_guest::native::ExportedModule;
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
@@ -57,6 +58,19 @@ macro_rules! defaults {
                     ACCOUNTS.insert(cx, &1, &Account { plan: plan(), seats: seats(), balance })
                 }
             });
+
+            #[allow(dead_code, reason = "the first version is not deployed over another")]
+            pub(super) mod upgraded {
+                use super::*;
+
+                const KEEP: Upgrade<Account, Account> = Upgrade::new(2, |account| account);
+                const UPGRADED: Table<u32, Account> = Table::new("accounts", &[]).upgrades(&[&KEEP]);
+
+                pub(in super::super) struct Book;
+
+                #[module(name = "book", state_version = 2, collections(UPGRADED))]
+                impl Book {}
+            }
         }
     };
 }
@@ -93,6 +107,14 @@ fn other_default_of_a_field_that_rows_leave_out_is_refused() {
 fn rounding_of_a_wide_integer_is_refused() {
     let expected = "accounts.balance: 20000000000000000001 would be read as 2";
     assert_refused::<rounded::Book>(Sim::native::<first::Book>(), expected);
+}
+
+#[test]
+fn old_type_of_an_upgrade_must_read_the_same_values() {
+    let start = Sim::native::<first::Book>;
+    assert_refused::<paid::upgraded::Book>(start(), r#""Free" would be read as "Paid""#);
+    assert_refused::<rounded::upgraded::Book>(start(), "20000000000000000001 would be read as 2");
+    start().upgrade_to::<same::upgraded::Book>(b"").unwrap();
 }
 
 #[derive(Serialize, Deserialize)]
@@ -190,4 +212,85 @@ fn migration_that_would_skip_another_is_refused_unless_it_goes_all_the_way() {
     assert_refused::<books::Mills>(start(), "the migration from 1 would skip the one from 2");
     let sim = start().upgrade_to::<books::MillsAtOnce>(b"").unwrap();
     assert_refused::<books::Euros>(sim, "write #[migrate_down(from = 3, to = 1)]");
+}
+
+mod clinics {
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    struct Patient {
+        name: String,
+        age: u32,
+        ward: u32,
+        plan: Plan,
+        card: Uuid,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Stay {
+        patient: u32,
+        ward: u32,
+        age: Option<u32>,
+        plan: Plan,
+        card: Uuid,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct WithRooms {
+        name: String,
+        age: u32,
+        ward: u32,
+        room: String,
+        bed: String,
+    }
+
+    const PATIENTS: Map<u32, Patient> = Map::new("people");
+    const STAYS: Map<u32, Stay> = Map::new("stays");
+    const ROOMS: Upgrade<Patient, WithRooms> =
+        Upgrade::new(2, |Patient { name, age, ward, .. }| WithRooms {
+            name,
+            age,
+            ward,
+            room: "R".to_owned(),
+            bed: "B".to_owned(),
+        });
+    const WITH_ROOMS: Table<u32, WithRooms> = Table::new("people", &[]).upgrades(&[&ROOMS]);
+
+    version!(Whole(collections(PATIENTS)) {
+        #[init]
+        fn init(cx: &mut Context<Self>) -> Result<()> {
+            for id in 0..200 {
+                let card = Uuid::from_u128(id.into());
+                let patient = Patient { name: "ann".to_owned(), age: 20 + id % 5, ward: 1000, plan: Plan::Paid, card };
+                PATIENTS.insert(cx, &id, &patient)?;
+            }
+            Ok(())
+        }
+    });
+    version!(Split(state_version = 2, collections(PEOPLE, STAYS)) {
+        #[migrate(from = 1)]
+        fn split(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
+            PATIENTS.migrate_step(cx, step, 1000, |cx, id, Patient { name, age, ward, plan, card }| {
+                let age = (step.argument != b"forget the age").then_some(age);
+                STAYS.insert(cx, &id, &Stay { patient: id, ward, age, plan, card })?;
+                PEOPLE.insert(cx, &id, &Person { name })
+            })
+        }
+    });
+    version!(Forgetful(state_version = 2, collections(WITH_ROOMS)) {});
+}
+
+#[test]
+fn number_has_not_moved_because_an_id_equals_it() {
+    let sim = Sim::native::<clinics::Whole>();
+    let failed = sim.upgrade_to::<clinics::Split>(b"forget the age").unwrap_err();
+    assert!(failed.why.to_string().contains("people.age"), "{}", failed.why);
+    failed.sim.upgrade_to::<clinics::Split>(b"").unwrap();
+}
+
+#[test]
+fn upgrade_that_ignores_an_enum_or_a_uuid_is_refused_although_it_adds_fields() {
+    for place in ["people.plan", "people.card"] {
+        assert_refused::<clinics::Forgetful>(Sim::native::<clinics::Whole>(), place);
+    }
 }

@@ -49,6 +49,10 @@ const INDEXED: Table<u32, Visit> = Table::new("visits", &[&BY_PHONE, &BY_CENTS])
 const FORGETFUL: Table<u32, VisitWithoutPhone> = Table::new("visits", &[]).upgrades(&[&ROOMS]);
 const FAILING: Table<u32, Visit> = Table::new("visits", &[]).upgrades(&[&PICKY]);
 const UNVERSIONED: Table<u32, Visit> = Table::new("visits", &[&BY_PHONE]);
+const STAYS: Table<u32, Visit> = Table::new("stays", &[]);
+const MILLS: Upgrade<Visit, Visit> =
+    Upgrade::new(3, |old: Visit| Visit { cents: 10 * old.cents, ..old });
+const IN_MILLS: Table<u32, Visit> = Table::new("visits", &[]).upgrades(&[&MILLS]);
 
 fn to_cents(old: OldVisit) -> Visit {
     Visit { phone: old.phone, cents: 100 * old.euros }
@@ -116,6 +120,19 @@ version!(Doubled(state_version = 3, collections(INDEXED)) {
         INDEXED.migrate(cx, |old: Visit| Visit { cents: 2 * old.cents, ..old })
     }
 });
+version!(Renamed(state_version = 3, collections(STAYS)) {
+    #[migrate(from = 2)]
+    fn rename(cx: &mut Context<Self>) -> Result<()> {
+        cx.rename_collection("visits", "stays")?;
+        STAYS.migrate(cx, |old: Visit| old)
+    }
+});
+version!(MigratedAndUpgraded(state_version = 3, collections(IN_MILLS)) {
+    #[migrate(from = 1)]
+    fn migrate_to_cents(cx: &mut Context<Self>) -> Result<()> {
+        IN_MILLS.migrate(cx, to_cents)
+    }
+});
 
 /// More rows than a deployment compares with their indexes.
 const MANY: u32 = 4200;
@@ -175,6 +192,19 @@ fn migration_waits_for_the_conversion() {
     let sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
     let sim = sim.upgrade_to::<Doubled>(b"").unwrap();
     assert_eq!(stored_row(&sim, 2), r#"v2 {"phone":"+492","cents":400}"#);
+}
+
+#[test]
+fn rename_waits_for_the_conversion() {
+    let sim = clinic(3).upgrade_to::<InCents>(b"").unwrap();
+    let sim = sim.upgrade_to::<Renamed>(b"").unwrap();
+    assert_eq!(sim.state()[&b"stays\0\0\0\0\x02"[..]], br#"{"phone":"+492","cents":200}"#);
+}
+
+#[test]
+fn migration_that_would_skip_an_upgrade_is_refused() {
+    let refusal = refusal::<MigratedAndUpgraded>(clinic(3));
+    assert!(refusal.contains("would skip the upgrade to version 3"), "{refusal}");
 }
 
 #[test]

@@ -110,6 +110,13 @@ impl Type {
         matches!(self, Self::Scalar(name) if name == scalar)
     }
 
+    /// Returns false also if a part of both types is not described.
+    pub(crate) fn is_known_to_equal(&self, other: &Self) -> bool {
+        let mut is_described = true;
+        self.walk("", &mut |_, part| is_described &= !part.is("any"));
+        is_described && self == other
+    }
+
     /// Calls `visit` for this type and all types in it, each with its place.
     pub(crate) fn walk<'a>(&'a self, place: &str, visit: &mut impl FnMut(&str, &'a Self)) {
         visit(place, self);

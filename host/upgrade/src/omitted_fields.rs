@@ -56,12 +56,11 @@ impl<'a> OmittedFields<'a> {
         Self { old, new, untried, unknown: Vec::new() }
     }
 
-    /// `was` and `is` are a row as the active and the new module write it. Each place is tried with only one row.
+    /// `was` is a row as the active module writes it. Each place is tried with only one row.
     pub(crate) fn compare(
         &mut self,
         values: &ValueComparison<'_>,
         was: &[u8],
-        is: &[u8],
     ) -> Result<Vec<Finding>, Fault> {
         if self.untried.is_empty() {
             return Ok(Vec::new());
@@ -71,8 +70,10 @@ impl<'a> OmittedFields<'a> {
         self.take_omissions(values, &row, &self.new.1.name, "", &mut omissions);
         let mut found = Vec::new();
         for omission in omissions.iter().filter(|omission| values.is_known(&omission.place)) {
+            let is = self.new.0.rewrite_in_own_version(self.new.1, [was].into_iter())?;
+            let Some(is) = is.and_then(|mut rows| rows.pop()?) else { break };
             found.extend(
-                self.try_values(omission, &row, was, is)?.map(|cause| cause.at(&omission.place)),
+                self.try_values(omission, &row, was, &is)?.map(|cause| cause.at(&omission.place)),
             );
         }
         Ok(found)
@@ -133,7 +134,8 @@ impl<'a> OmittedFields<'a> {
             for (side, plain, defaults) in
                 [(self.old, was, &mut old_defaults), (self.new, is, &mut new_defaults)]
             {
-                let rewritten = side.0.rewrite(side.1, rows.iter().map(Vec::as_slice))?;
+                let rewritten =
+                    side.0.rewrite_in_own_version(side.1, rows.iter().map(Vec::as_slice))?;
                 let results = candidates.iter().zip(rewritten.into_iter().flatten());
                 let left_out = results.filter(|(_, result)| result.as_deref() == Some(plain));
                 defaults.extend(left_out.map(|(candidate, _)| candidate));

@@ -60,7 +60,7 @@ impl<'a> RowComparison<'a> {
             && pair.new.description.language == "typescript"
             && values.has_optional_fields();
         let omitted = old.map(|old| OmittedFields::new((pair.old, old), (pair.new, new)));
-        let unused = UnusedFields::new((pair.new, new));
+        let unused = UnusedFields::new((pair.new, new), new.type_for(old.unwrap_or(new)));
         Self {
             pair,
             old,
@@ -144,13 +144,18 @@ impl<'a> RowComparison<'a> {
                 continue;
             };
             match version_of(is).cmp(&version_of(was)) {
-                Ordering::Greater => upgraded.push((key, stored, was, is)),
+                Ordering::Greater => {
+                    if earlier == &**stored {
+                        self.compare_omitted(key, was)?;
+                    }
+                    upgraded.push((key, stored, was, is));
+                }
                 // A rollback meets a row that the withdrawn upgrade has never converted.
                 Ordering::Less if is == &**stored => {}
                 Ordering::Less => behind.push((key, stored, was, is)),
                 Ordering::Equal => {
                     if earlier == &**stored {
-                        self.compare_omitted(key, was, is)?;
+                        self.compare_omitted(key, was)?;
                     }
                     if is != was {
                         differing.push((key, stored, was, is));
@@ -159,6 +164,7 @@ impl<'a> RowComparison<'a> {
             }
         }
         self.compare_upgraded(&upgraded)?;
+        self.compare_old_type(&upgraded)?;
         self.compare_behind(&behind)?;
         self.compare_differing(&differing)
     }
@@ -173,7 +179,7 @@ impl<'a> RowComparison<'a> {
         loop {
             let is_excused = |place: &str, value: &Value| {
                 self.pair.is_dropped(&Cause::Forgotten.at(place))
-                    || self.moved.as_ref().is_some_and(|moved| moved.has(value))
+                    || self.moved.as_ref().is_some_and(|moved| moved.claim(value))
             };
             let found = self.values.forgotten(&was, &stored, &self.new.name, &is_excused);
             if found.is_empty() || self.moved.is_some() {
@@ -183,9 +189,9 @@ impl<'a> RowComparison<'a> {
         }
     }
 
-    fn compare_omitted(&mut self, key: &[u8], was: &[u8], is: &[u8]) -> Result<(), Fault> {
+    fn compare_omitted(&mut self, key: &[u8], was: &[u8]) -> Result<(), Fault> {
         let Some(omitted) = &mut self.omitted else { return Ok(()) };
-        let found = omitted.compare(&self.values, was, is)?;
+        let found = omitted.compare(&self.values, was)?;
         found.into_iter().try_for_each(|finding| self.add(finding, key))
     }
 
@@ -217,6 +223,22 @@ impl<'a> RowComparison<'a> {
             found.into_iter().try_for_each(|finding| self.add(finding, key))?;
         }
         Ok(())
+    }
+
+    /// Finds the values that the declared old type of an upgrade reads as other ones.
+    fn compare_old_type(&mut self, rows: &[ComparedRow<'_>]) -> Result<(), Fault> {
+        let is_same_type = |old: &Collection| old.value.is_known_to_equal(self.new.type_for(old));
+        if rows.is_empty() || self.old.is_some_and(is_same_type) {
+            return Ok(());
+        }
+        let written = rows.iter().map(|(.., was, _)| *was);
+        let read = self.pair.new.rewrite_in_own_version(self.new, written)?.unwrap_or_default();
+        let mut differing = Vec::new();
+        for (&(key, stored, was, _), is) in rows.iter().zip(&read) {
+            differing
+                .extend(is.as_deref().filter(|is| *is != was).map(|is| (key, stored, was, is)));
+        }
+        self.compare_differing(&differing)
     }
 
     /// Compares rows that the new module reads in an earlier version. The active one must upgrade them to its own rows.

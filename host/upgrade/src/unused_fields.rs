@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use quorate_core::state::Fault;
 use serde_json::{Value, json};
 
+use crate::description::Type;
 use crate::json::{member_pointer, scalars, to_row};
 use crate::omitted_fields::Side;
 use crate::values::{ValueComparison, is_empty, is_zero};
@@ -18,7 +19,7 @@ const SCALARS_MAX: usize = 4;
 pub(crate) enum FieldUse {
     Used,
     Ignored,
-    /// The module cannot read the changed values, for example because the field is an enum.
+    /// The module cannot read the changed values, for example because the field has only one valid value.
     Unknown,
 }
 
@@ -32,13 +33,15 @@ pub(crate) struct UpgradedRow<'r> {
 
 pub(crate) struct UnusedFields<'a> {
     new: Side<'a>,
+    /// The type that the upgrade reads.
+    old_type: &'a Type,
     /// Each place is tried with the first row in which it has vanished.
     pub(crate) uses: BTreeMap<String, FieldUse>,
 }
 
 impl<'a> UnusedFields<'a> {
-    pub(crate) fn new(new: Side<'a>) -> Self {
-        Self { new, uses: BTreeMap::new() }
+    pub(crate) fn new(new: Side<'a>, old_type: &'a Type) -> Self {
+        Self { new, old_type, uses: BTreeMap::new() }
     }
 
     /// Returns the places that have a value in this row, and that the upgrade ignores.
@@ -90,7 +93,9 @@ impl<'a> UnusedFields<'a> {
     ) -> Result<FieldUse, Fault> {
         let mut found = FieldUse::Unknown;
         for (pointer, scalar) in scalars(field, pointer).into_iter().take(SCALARS_MAX) {
-            for other in other_values(scalar) {
+            for other in
+                other_values(scalar).into_iter().chain(other_variants(self.old_type, scalar))
+            {
                 let mut changed = row.was.clone();
                 if let Some(part) = changed.pointer_mut(&pointer) {
                     *part = other;
@@ -126,6 +131,20 @@ impl<'a> UnusedFields<'a> {
     }
 }
 
+/// Returns the other variants of each enum in `row_type` that has the variant `scalar`.
+fn other_variants(row_type: &Type, scalar: &Value) -> Vec<Value> {
+    let mut others = Vec::new();
+    row_type.walk("", &mut |_, part| {
+        let Type::Variants(variants) = part else { return };
+        let (own, rest): (Vec<_>, Vec<_>) =
+            variants.iter().partition(|(names, _)| names.iter().any(|name| scalar == name));
+        if !own.is_empty() {
+            others.extend(rest.iter().filter_map(|(names, _)| Some(json!(names.first()?))));
+        }
+    });
+    others
+}
+
 fn other_values(scalar: &Value) -> Vec<Value> {
     if let Some(digits) = crate::json::long_integer(scalar) {
         return vec![json!(0), json!(digits.len())];
@@ -133,7 +152,10 @@ fn other_values(scalar: &Value) -> Vec<Value> {
     match scalar {
         Value::Bool(bool) => vec![json!(!bool)],
         Value::String(text) => {
-            vec![json!(format!("{text}0")), json!(format!("x{text}")), json!("")]
+            // A UUID, a date or encoded bytes stay valid with another first character.
+            let digit = if text.starts_with('1') { '2' } else { '1' };
+            let same_form: String = [digit].into_iter().chain(text.chars().skip(1)).collect();
+            vec![json!(format!("{text}0")), json!(format!("x{text}")), json!(""), json!(same_form)]
         }
         _ => {
             let larger = |step| scalar.as_i64().and_then(|number| number.checked_add(step));

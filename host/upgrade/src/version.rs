@@ -15,6 +15,7 @@ use crate::entries::Entry;
 const DESCRIBE_TYPES: u8 = 16;
 const REWRITE_VALUES: u8 = 17;
 const SHOW_KEY: u8 = 18;
+const REWRITE_IN_OWN_VERSION: u8 = 20;
 /// Fuel for one call, which handles about 256 KiB, or one larger value.
 const CALL_FUEL: u64 = 4_000_000_000;
 /// A value may be larger than the cluster's limit for a response.
@@ -60,6 +61,25 @@ impl<'a> Version<'a> {
         collection: &Collection,
         values: impl Iterator<Item = &'v [u8]>,
     ) -> Result<Option<Rewritten>, Fault> {
+        self.rewrite_with(REWRITE_VALUES, collection, values)
+    }
+
+    /// As [`Version::rewrite`], but runs no upgrade. So the result shows what an upgrade would get.
+    pub(crate) fn rewrite_in_own_version<'v>(
+        &self,
+        collection: &Collection,
+        values: impl Iterator<Item = &'v [u8]>,
+    ) -> Result<Option<Rewritten>, Fault> {
+        let tag = if collection.version() > 1 { REWRITE_IN_OWN_VERSION } else { REWRITE_VALUES };
+        self.rewrite_with(tag, collection, values)
+    }
+
+    fn rewrite_with<'v>(
+        &self,
+        tag: u8,
+        collection: &Collection,
+        values: impl Iterator<Item = &'v [u8]>,
+    ) -> Result<Option<Rewritten>, Fault> {
         let (mut body, mut count) = (self.position(collection), 0);
         for value in values {
             // A value has at most 8 MiB.
@@ -67,7 +87,7 @@ impl<'a> Version<'a> {
             body.extend(value);
             count += 1;
         }
-        let response = self.ask(Export::Apply, REWRITE_VALUES, &body)?.unwrap_or_default();
+        let response = self.ask(Export::Apply, tag, &body)?.unwrap_or_default();
         let mut rest = &response[..];
         let mut next = || {
             let (length, after) = rest.split_first_chunk()?;
