@@ -6,6 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_core::limits::Limits;
+#[cfg(feature = "wasm")]
+use quorate_core::module::ModuleHash;
 use quorate_core::snapshot::{SeekableSource, SnapshotDecodeError};
 #[cfg(feature = "wasm")]
 use quorate_guest::Module;
@@ -15,6 +17,8 @@ use quorate_guest::native::ExportedModule;
 use crate::divergence::Compare;
 use crate::failure::{Problem, StartError};
 use crate::library::Library;
+#[cfg(feature = "wasm")]
+use crate::library::{Replacement, replacement};
 use crate::machine::snapshots::{self, Restored};
 use crate::machine::{Checks, MachineConfig, START_US, SimMachine};
 use crate::sim::Sim;
@@ -70,6 +74,8 @@ pub struct Builder {
     second_run: SecondRun,
     #[cfg(feature = "wasm")]
     engine: Option<Arc<quorate_engine::Engine>>,
+    #[cfg(feature = "wasm")]
+    stand_ins: Vec<(ModuleHash, Replacement)>,
 }
 
 /// The module and engine for the second run of each operation.
@@ -108,6 +114,8 @@ impl Default for Builder {
             second_run: SecondRun::Same,
             #[cfg(feature = "wasm")]
             engine: None,
+            #[cfg(feature = "wasm")]
+            stand_ins: Vec::new(),
         }
     }
 }
@@ -154,6 +162,16 @@ impl Builder {
     #[must_use]
     pub fn engine(mut self, engine: Arc<quorate_engine::Engine>) -> Self {
         self.engine = Some(engine);
+        self
+    }
+
+    /// Lets the bytes `name` stand for the module `code`. A simulation then stores and hashes only them, which makes
+    /// thousands of deployments of a large module affordable.
+    #[cfg(feature = "wasm")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stand_in(mut self, name: &[u8], code: &[u8]) -> Self {
+        self.stand_ins.push((quorate_core::stored_modules::hash_of(name), replacement(code)));
         self
     }
 
@@ -263,7 +281,11 @@ impl Builder {
     #[cfg(feature = "wasm")]
     fn libraries(&self, code: &[u8]) -> Result<(Arc<Library>, Arc<Library>, Compare), StartError> {
         let library = |engine: &Arc<quorate_engine::Engine>| {
-            Arc::new(Library::with_engine(Arc::clone(engine)))
+            let library = Library::with_engine(Arc::clone(engine));
+            for (hash, code) in &self.stand_ins {
+                library.replace(*hash, code.clone());
+            }
+            Arc::new(library)
         };
         Ok(match &self.second_run {
             SecondRun::Same => {
@@ -273,7 +295,8 @@ impl Builder {
             SecondRun::OtherBuild(other) => {
                 let engine = self.chosen_engine()?;
                 let second_library = library(&engine);
-                second_library.replace(quorate_core::stored_modules::hash_of(code), other);
+                second_library
+                    .replace(quorate_core::stored_modules::hash_of(code), replacement(other));
                 (library(&engine), second_library, Compare::Effects)
             }
             SecondRun::TwoEngines(first, second) => {

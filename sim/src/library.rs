@@ -29,7 +29,12 @@ pub(crate) struct Library {
 }
 
 #[cfg(feature = "wasm")]
-type Replacement = (ModuleHash, std::sync::Arc<[u8]>);
+pub(crate) type Replacement = (ModuleHash, std::sync::Arc<[u8]>);
+
+#[cfg(feature = "wasm")]
+pub(crate) fn replacement(code: &[u8]) -> Replacement {
+    (quorate_core::stored_modules::hash_of(code), code.into())
+}
 
 #[derive(Clone)]
 struct NativeModule {
@@ -64,10 +69,9 @@ impl Library {
         Ok(())
     }
 
-    /// Runs `code` in place of the module `hash`.
+    /// Runs other code in place of the module `hash`.
     #[cfg(feature = "wasm")]
-    pub(crate) fn replace(&self, hash: ModuleHash, code: &[u8]) {
-        let replacement = (quorate_core::stored_modules::hash_of(code), code.into());
+    pub(crate) fn replace(&self, hash: ModuleHash, replacement: Replacement) {
         lock(&self.replacements).insert(hash, replacement);
     }
 

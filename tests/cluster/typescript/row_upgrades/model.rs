@@ -188,5 +188,8 @@ fn rust_library_agrees_with_the_model() {
 #[test]
 #[ignore = "soak"]
 fn both_libraries_agree_with_the_model_and_store_the_same_bytes() {
-    compare(&mut [&mut InRust::default(), &mut InTypeScript::build()], 20);
+    let run = || compare(&mut [&mut InRust::default(), &mut InTypeScript::build()], 100);
+    // On a smaller stack, each call of a module would start a thread.
+    let thread = std::thread::Builder::new().stack_size(quorate_engine::THREAD_STACK_BYTES);
+    thread.spawn(run).unwrap().join().unwrap();
 }

@@ -1,15 +1,15 @@
 //! The same twelve versions of a module in Rust and in TypeScript, each in its simulator.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{ChildStdin, ChildStdout, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_engine::{CompilerProcess, Config, Engine};
 use quorate_guest::Upgrade;
 use quorate_guest::prelude::*;
-use quorate_sim::Sim;
-use quorate_tests::Process;
-use serde_json::{Value, json};
+use quorate_sim::{Builder, Checks, Sim, SimMachine};
+use quorate_tests::{Profile, quorate_binary};
+use serde_json::Value;
 
 use crate::typescript::project::Project;
 
@@ -47,15 +47,28 @@ pub(super) trait Library {
 
     fn deploy(&mut self, variant: Variant) -> Result<(), String>;
 
+    fn machine(&mut self) -> &mut SimMachine;
+
     /// Returns the code of a refusal.
-    fn call(&mut self, command: &Value) -> Option<u32>;
+    fn call(&mut self, command: &Value) -> Option<u32> {
+        let result =
+            self.machine().command_without_session(command.to_string().as_bytes()).unwrap();
+        result.err().map(|failure| failure.code().unwrap())
+    }
 
     /// Returns the rows as read by key, by a scan, and through each readable index.
-    fn view(&mut self) -> Value;
+    fn view(&mut self) -> Value {
+        serde_json::from_slice(&self.machine().query(None, br#""view""#).unwrap().unwrap()).unwrap()
+    }
 
-    fn advance(&mut self, milliseconds: u64);
+    fn advance(&mut self, milliseconds: u64) {
+        self.machine().advance(Duration::from_millis(milliseconds)).unwrap();
+        assert_eq!(self.machine().failed_hooks(), []);
+    }
 
-    fn data(&mut self) -> Data;
+    fn data(&mut self) -> Data {
+        self.machine().data()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -144,7 +157,7 @@ variants!([only only_staged only_readable], 3, LaterRow, .version(2).upgrades(&[
 trait Running {
     fn deploy(self: Box<Self>, variant: Variant) -> (Box<dyn Running>, Result<(), String>);
 
-    fn machine(&mut self) -> &mut quorate_sim::SimMachine;
+    fn machine(&mut self) -> &mut SimMachine;
 }
 
 impl<M: 'static> Running for Sim<M> {
@@ -171,7 +184,7 @@ impl<M: 'static> Running for Sim<M> {
         }
     }
 
-    fn machine(&mut self) -> &mut quorate_sim::SimMachine {
+    fn machine(&mut self) -> &mut SimMachine {
         Sim::machine(self)
     }
 }
@@ -188,12 +201,6 @@ fn upgrade<M: 'static, N: quorate_guest::native::ExportedModule>(
 #[derive(Default)]
 pub(super) struct InRust(Option<Box<dyn Running>>);
 
-impl InRust {
-    fn machine(&mut self) -> &mut quorate_sim::SimMachine {
-        self.0.as_mut().unwrap().machine()
-    }
-}
-
 impl Library for InRust {
     fn start(&mut self) {
         self.0 = Some(Box::new(Sim::native::<euros::Module>()));
@@ -205,23 +212,8 @@ impl Library for InRust {
         result
     }
 
-    fn call(&mut self, command: &Value) -> Option<u32> {
-        let result =
-            self.machine().command_without_session(command.to_string().as_bytes()).unwrap();
-        result.err().map(|failure| failure.code().unwrap())
-    }
-
-    fn view(&mut self) -> Value {
-        serde_json::from_slice(&self.machine().query(None, br#""view""#).unwrap().unwrap()).unwrap()
-    }
-
-    fn advance(&mut self, milliseconds: u64) {
-        self.machine().advance(Duration::from_millis(milliseconds)).unwrap();
-        assert_eq!(self.machine().failed_hooks(), []);
-    }
-
-    fn data(&mut self) -> Data {
-        self.machine().data()
+    fn machine(&mut self) -> &mut SimMachine {
+        self.0.as_mut().unwrap().machine()
     }
 }
 
@@ -277,83 +269,49 @@ fn source(Variant(rows, index): Variant) -> String {
 }
 
 pub(super) struct InTypeScript {
-    _simulator: Process,
-    steps: ChildStdin,
-    answers: BufReader<ChildStdout>,
-    project: Project,
+    builder: Builder,
+    machine: Option<SimMachine>,
 }
 
-fn file(Variant(rows, index): Variant) -> String {
-    format!("{rows:?}-{index:?}.wasm")
+/// Returns the bytes that stand for the code of a variant.
+fn name(variant: Variant) -> Vec<u8> {
+    format!("{variant:?}").into_bytes()
 }
 
 impl InTypeScript {
     pub(super) fn build() -> Self {
+        // This compiler translates QuickJS only once for all variants.
+        let quorate = quorate_binary(Profile::current()).unwrap();
+        let compiler = CompilerProcess::new(quorate, &["compile", "--reuse"]).patching();
+        let config = Config { modules_max: ROWS.len() * TAG_INDEXES.len(), queries_max: 1 };
+        let engine = Engine::new(config).unwrap().with_compiler(compiler);
+        // The comparison with the other library shows that the results are deterministic.
+        let checks = Checks { twice: false, ..Checks::default() };
+        let mut builder = Sim::builder().engine(Arc::new(engine)).checks(checks);
+
         let project = Project::counter();
-        for variant in
-            ROWS.into_iter().flat_map(|rows| TAG_INDEXES.map(|index| Variant(rows, index)))
-        {
-            project.set_module(&source(variant));
-            std::fs::rename(project.build(), project.path(&file(variant))).unwrap();
+        for rows in ROWS {
+            for variant in TAG_INDEXES.map(|index| Variant(rows, index)) {
+                project.set_module(&source(variant));
+                builder =
+                    builder.stand_in(&name(variant), &std::fs::read(project.build()).unwrap());
+            }
         }
-        let first = file(Variant(Rows::Euros, TagIndex::Absent));
-        let mut run = project.quorate(&["module", "run", &first, "--interactive"]);
-        let mut simulator = Process::spawn(run.stdin(Stdio::piped()).stdout(Stdio::piped()));
-        let steps = simulator.stdin.take().unwrap();
-        let answers = BufReader::new(simulator.stdout.take().unwrap());
-        Self { _simulator: simulator, steps, answers, project }
-    }
-
-    fn step(&mut self, mut step: Value) -> Value {
-        step["sim"] = 0.into();
-        self.steps.write_all(format!("{step}\n").as_bytes()).unwrap();
-        let mut answer = String::new();
-        self.answers.read_line(&mut answer).unwrap();
-        answer.parse().unwrap()
-    }
-
-    fn succeed(&mut self, step: Value) -> Value {
-        let answer = self.step(step);
-        answer.get("ok").unwrap_or_else(|| panic!("{answer}")).clone()
+        Self { builder, machine: None }
     }
 }
 
 impl Library for InTypeScript {
     fn start(&mut self) {
-        self.step(json!({ "step": "stop" }));
-        self.succeed(json!({ "step": "start" }));
+        let first = name(Variant(Rows::Euros, TagIndex::Absent));
+        self.machine = Some(self.builder.clone().code(&first).unwrap().into_machine());
     }
 
     fn deploy(&mut self, variant: Variant) -> Result<(), String> {
-        let answer =
-            self.step(json!({ "step": "upgrade", "module": self.project.path(&file(variant)) }));
-        answer.get("ok").map(drop).ok_or_else(|| answer.to_string())
+        self.machine().upgrade(&name(variant), b"").map_err(|error| error.to_string())
     }
 
-    fn call(&mut self, command: &Value) -> Option<u32> {
-        let answer = self.step(json!({ "step": "call", "payload": command.to_string() }));
-        let code = || answer["error"]["code"].as_u64().unwrap_or_else(|| panic!("{answer}"));
-        answer.get("ok").is_none().then(|| code() as u32)
-    }
-
-    fn view(&mut self) -> Value {
-        self.succeed(json!({ "step": "query", "payload": r#""view""# }))
-            .as_str()
-            .unwrap()
-            .parse()
-            .unwrap()
-    }
-
-    fn advance(&mut self, milliseconds: u64) {
-        self.succeed(json!({ "step": "advance", "milliseconds": milliseconds }));
-    }
-
-    fn data(&mut self) -> Data {
-        let entries: Vec<[String; 2]> =
-            serde_json::from_value(self.succeed(json!({ "step": "data" }))).unwrap();
-        entries
-            .into_iter()
-            .map(|entry| entry.map(|digits| hex::decode(digits).unwrap()).into())
-            .collect()
+    fn machine(&mut self) -> &mut SimMachine {
+        self.machine.as_mut().unwrap()
     }
 }
