@@ -11,6 +11,7 @@ mod check_task;
 mod client_changes;
 mod data_check;
 mod full_check;
+mod moving_view;
 mod replay;
 mod scratch_state;
 

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use quorate_core::context::MODULE_DATA;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 use quorate_raft::machine::changed_keys::Changes;
 use quorate_storage::state::AppliedView;
 
+use super::moving_view::MovingView;
 use crate::modules::manager::ManagerDeps;
 
 /// Beyond this, the keys are dropped, and everything counts as changed.
@@ -20,6 +21,7 @@ pub(super) struct ChangedData<'a> {
     /// `None` if everything counts as changed.
     keys: Option<BTreeSet<Vec<u8>>>,
     bytes: usize,
+    follower: Weak<MovingView>,
 }
 
 /// A view, and the keys of the module in which it differs from the previous one. Scans show only these keys.
@@ -31,7 +33,7 @@ pub(super) struct ChangedView {
 
 impl<'a> ChangedData<'a> {
     pub(super) fn new(deps: &'a ManagerDeps) -> Self {
-        Self { deps, keys: None, bytes: 0 }
+        Self { deps, keys: None, bytes: 0, follower: Weak::new() }
     }
 
     /// Returns the newest view, and collects the changes after it.
@@ -40,6 +42,11 @@ impl<'a> ChangedData<'a> {
         self.keys = Some(BTreeSet::new());
         self.bytes = 0;
         view
+    }
+
+    /// Keeps `view` at the newest state, for as long as all keys are known in which that differs from the first one.
+    pub(super) fn keep_moving(&mut self, view: &Arc<MovingView>) {
+        self.follower = Arc::downgrade(view);
     }
 
     /// Takes the keys from the apply thread, which has room for only some seconds of them.
@@ -56,6 +63,9 @@ impl<'a> ChangedData<'a> {
                     if keys.insert(key) {
                         self.bytes += bytes;
                     }
+                }
+                if let Some(follower) = self.follower.upgrade() {
+                    follower.move_to(view.clone());
                 }
             }
             _ => self.keys = None,

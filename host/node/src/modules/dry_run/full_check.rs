@@ -21,6 +21,7 @@ use tokio::task::yield_now;
 
 use super::changed_data::{ChangedData, ChangedView};
 use super::check_task::{CheckTask, Clearance, Verdict};
+use super::moving_view::MovingView;
 use super::{DryRun, DryRunCandidate, KEYS_PER_TIME_CHECK, ScratchState, Watcher};
 use crate::modules::manager::ManagerDeps;
 use crate::modules::{ActivationFailure, Error};
@@ -66,7 +67,7 @@ impl Watcher for FullCheck<'_> {
     fn goes_on(&self, progress: u64) -> bool {
         self.task.advance(progress);
         self.changed.lock().collect();
-        // The pages that commands free are not used again while the check holds its view.
+        // The pages that commands free are not used again while the trial of a migration holds its view.
         let has_filled_disk = self.had_room && self.deps.reserve.is_low();
         !has_filled_disk
             && self.task.is_wanted(self.deps.driver.now())
@@ -127,13 +128,18 @@ impl<'a> FullCheck<'a> {
 
     async fn check_newest_view(&self, dry_run: &DryRun<'_>) -> Result<(Verdict, Recheck), Error> {
         loop {
-            let view = self.changed.lock().begin();
+            let view = Arc::new(MovingView::new(self.changed.lock().begin()));
             let has_work = has_running_work(&*view)?;
-            match self.try_activation(dry_run, view).await? {
+            match self.try_activation(dry_run, view.clone()).await? {
                 Trial::Succeeded { copy, pause } => {
+                    // Rows that the trial has written fit only to the state from which it made them.
+                    if !copy.has_changed_collections() {
+                        self.changed.lock().keep_moving(&view);
+                    }
                     return self.check_copy(dry_run, &copy, pause).await;
                 }
                 Trial::Failed { why, .. } if has_work && background::is_too_early(&why) => {
+                    drop(view);
                     self.wait_for_background_work(dry_run).await?;
                 }
                 // The real activation fails as quickly, and all nodes then know the reason.

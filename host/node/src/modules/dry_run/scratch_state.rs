@@ -16,7 +16,7 @@ const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// Prefix of the module's keys under which the libraries keep their own records.
 const LIBRARY_RECORDS: &[u8] = b"quorate.";
 
-/// Writes stay in memory or in a file, on top of a state that does not change. Counts what a module reads and
+/// Writes stay in memory or in a file, on top of another state. Counts what a module reads and
 /// writes. A clone is the same state.
 #[derive(Debug, Clone)]
 pub(super) struct ScratchState {

@@ -1,0 +1,43 @@
+//! A view that a long check replaces with newer ones.
+//!
+//! The database cannot use a freed page again while an older view exists. So one view for minutes of reading would let
+//! the file grow by all that commands write meanwhile.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorate_core::state::{Fault, Order, StateView, Value, Visit};
+
+/// Its owner moves it only between two calls of a module, so each call sees one state.
+#[derive(Debug)]
+pub(super) struct MovingView(Mutex<Arc<dyn StateView>>);
+
+impl MovingView {
+    pub(super) fn new(view: Arc<dyn StateView>) -> Self {
+        Self(Mutex::new(view))
+    }
+
+    pub(super) fn move_to(&self, view: Arc<dyn StateView>) {
+        *self.0.lock() = view;
+    }
+
+    fn current(&self) -> Arc<dyn StateView> {
+        Arc::clone(&self.0.lock())
+    }
+}
+
+impl StateView for MovingView {
+    fn get(&self, key: &[u8]) -> Result<Option<Value>, Fault> {
+        self.current().get(key)
+    }
+
+    fn scan(
+        &self,
+        start: &[u8],
+        end: Option<&[u8]>,
+        order: Order,
+        visit: &mut dyn FnMut(&[u8], &Value) -> Visit,
+    ) -> Result<(), Fault> {
+        self.current().scan(start, end, order, visit)
+    }
+}
