@@ -32,6 +32,7 @@ mod sessions;
 mod stages;
 mod timeline;
 mod transfers;
+mod upgrade;
 mod wire;
 
 use std::panic::resume_unwind;
@@ -87,6 +88,8 @@ enum Command {
     Backup(backup::Arguments),
     /// Measure pauses during the deployment of a module
     Deploy(deploy::Arguments),
+    /// Measure pauses, writes and memory while a large table gets a new field and a new index
+    Upgrade(upgrade::Arguments),
     /// Measure the state machine alone
     Apply(apply::Arguments),
     /// Measure migrations alone
@@ -139,6 +142,7 @@ async fn measure() -> Result<()> {
         Command::Growth(arguments) => growth::run(cluster::start(binary).await?, &arguments).await,
         Command::Backup(arguments) => backup::run(binary, &arguments).await,
         Command::Deploy(arguments) => deploy::run(cluster::start(binary).await?, &arguments).await,
+        Command::Upgrade(arguments) => upgrade::run(binary, &arguments).await,
         Command::Apply(arguments) => apply::run(&arguments).await,
         Command::Migrate(arguments) => migrate::run(&arguments).await,
     }
