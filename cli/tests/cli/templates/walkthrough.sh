@@ -4,7 +4,7 @@
 start_users() {
     use_session() {
         until [ -e stop ]; do
-            quorate call '{"add":1}' --session "@session.$1" -o json >> "answers.$1"
+            quorate call '{"add":{"name":"visits","amount":1}}' --session "@session.$1" -o json >> "answers.$1"
         done
     }
     users=
