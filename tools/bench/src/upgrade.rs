@@ -44,7 +44,8 @@ pub(crate) async fn run(binary: Option<&Path>, arguments: &Arguments) -> Result<
     let quorate =
         binary.map_or_else(|| quorate_binary(Profile::Release), |it| Ok(it.to_owned()))?;
     let temporary = tempfile::tempdir()?;
-    let directory = std::path::absolute(arguments.modules.as_deref().unwrap_or(temporary.path()))?;
+    let directory =
+        std::path::absolute(arguments.modules.as_deref().unwrap_or_else(|| temporary.path()))?;
     for &language in &arguments.languages {
         let modules = Modules::build(&quorate, language, &directory)?;
         for &rows in &arguments.rows {

@@ -100,6 +100,7 @@ fn walkthrough_works() {
     let dir = CrateDir::lock();
     let steps = script(TUTORIAL)
         .replacen("quorate dev --watch", "", 1)
+        .replacen("quorate call", "wait_until_ready\nquorate call", 1)
         .replacen("quorate module deploy v2.wasm", "start_users\nquorate module deploy v2.wasm", 1)
         .replacen("quorate module rollback", "sleep 1\nquorate module rollback", 1);
     let script = format!("{}{steps}check_users\ntamper\n", include_str!("walkthrough.sh"));

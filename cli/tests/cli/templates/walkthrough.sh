@@ -1,6 +1,14 @@
 # shellcheck shell=bash
 # Uses the counter in 16 sessions while docs/start/rust.md upgrades it and goes back, and checks all responses.
 
+wait_until_ready() {
+    for _ in $(seq 300); do
+        quorate query '{"get":{"name":"visits"}}' > /dev/null 2>&1 && return
+        sleep 1
+    done
+    return 1
+}
+
 start_users() {
     use_session() {
         until [ -e stop ]; do
