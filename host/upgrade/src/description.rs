@@ -110,7 +110,7 @@ impl Type {
         matches!(self, Self::Scalar(name) if name == scalar)
     }
 
-    /// Returns false also if a part of both types is not described.
+    /// Returns true if the types are equal, and fully described. An undescribed part may hide a difference.
     pub(crate) fn is_known_to_equal(&self, other: &Self) -> bool {
         let mut is_described = true;
         self.walk("", &mut |_, part| is_described &= !part.is("any"));

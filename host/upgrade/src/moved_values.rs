@@ -50,7 +50,8 @@ impl MovedValues {
         Ok(moved)
     }
 
-    /// Returns true if all parts of a lost value have arrived in other collections.
+    /// Returns true if all parts of a lost value have arrived in other collections. Uses up the numbers and booleans
+    /// that it finds, unless the value also has a string.
     pub(crate) fn claim(&self, value: &Value) -> bool {
         let parts = scalars(value, "").into_iter().map(|(_, scalar)| scalar);
         let parts: Vec<_> = parts.filter(|scalar| !is_zero(scalar)).collect();

@@ -44,7 +44,7 @@ impl<'a> ChangedData<'a> {
         view
     }
 
-    /// Keeps `view` at the newest state, for as long as all keys are known in which that differs from the first one.
+    /// Moves `view` to the newest state whenever keys are collected. It stops moving once a changed key is lost.
     pub(super) fn keep_moving(&mut self, view: &Arc<MovingView>) {
         self.follower = Arc::downgrade(view);
     }

@@ -195,7 +195,7 @@ impl<'a> FullCheck<'a> {
         })
     }
 
-    /// Returns when all work has ended or fails.
+    /// Waits until the work of each table has ended, or is stuck at a row.
     async fn wait_for_background_work(&self, dry_run: &DryRun<'_>) -> Result<(), Error> {
         loop {
             let view: Arc<dyn StateView> = self.deps.state.view();

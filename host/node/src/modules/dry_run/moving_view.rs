@@ -8,7 +8,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorate_core::state::{Fault, Order, StateView, Value, Visit};
 
-/// Its owner moves it only between two calls of a module, so each call sees one state.
+/// The view moves only between two calls of a module, so each call sees one state.
 #[derive(Debug)]
 pub(super) struct MovingView(Mutex<Arc<dyn StateView>>);
 
