@@ -36,7 +36,7 @@ fn tokens_of(provider: &str) -> (&'static str, Option<&'static str>, Value, Valu
             "RS256",
             jwt,
             json!([{"aud": ["API", "https://HOST/userinfo"], "azp": "CLIENT", "scope": "openid"}]),
-            json!([{"aud": "CLIENT", "nonce": "n", "sid": "s"}]),
+            json!([{"aud": "CLIENT", "nonce": "n", "sid": "s"}, {"aud": "API", "azp": "OTHER"}]),
         ),
         "authentik" => (
             "RS256",
@@ -47,8 +47,12 @@ fn tokens_of(provider: &str) -> (&'static str, Option<&'static str>, Value, Valu
         "Clerk" => (
             "RS256",
             jwt,
-            json!([{"azp": "https://PAGE", "sid": "s", "fva": [7, -1], "v": 2, "nbf": 1}]),
-            json!([{"azp": "https://OTHER", "sid": "s"}, {"azp": "https://PAGE", "jti": "template"}]),
+            json!([{"azp": "https://PAGE", "sid": "s", "sts": "active", "fva": [7, -1], "v": 2, "nbf": 1}]),
+            json!([
+                {"azp": "https://OTHER", "sid": "s", "sts": "active"},
+                {"azp": "https://PAGE", "sid": "s", "sts": "pending"},
+                {"azp": "https://PAGE", "jti": "template"},
+            ]),
         ),
         "Cognito" => (
             "RS256",
@@ -63,25 +67,44 @@ fn tokens_of(provider: &str) -> (&'static str, Option<&'static str>, Value, Valu
             "RS256",
             jwt,
             json!([{"aud": "API", "azp": "CLIENT", "scp": "orders", "ver": "2.0"}]),
-            json!([{"aud": "API", "nonce": "n", "ver": "2.0"}, {"aud": "API", "idtyp": "app"}]),
+            json!([
+                {"aud": "API", "nonce": "n", "ver": "2.0"},
+                {"aud": "API", "azp": "CLIENT", "idtyp": "app"},
+                {"aud": "API", "azp": "OTHER", "scp": "orders", "ver": "2.0"},
+            ]),
         ),
         "Entra ID, version 1" => (
             "RS256",
             jwt,
             json!([{"aud": "api://API", "appid": "CLIENT", "scp": "orders", "ver": "1.0"}]),
-            json!([{"aud": "CLIENT", "ver": "1.0"}, {"aud": "api://API", "idtyp": "app"}]),
+            json!([
+                {"aud": "CLIENT", "ver": "1.0"},
+                {"aud": "api://API", "appid": "CLIENT", "idtyp": "app"},
+                {"aud": "api://API", "appid": "OTHER", "scp": "orders", "ver": "1.0"},
+            ]),
         ),
         "Firebase" => (
             "RS256",
             jwt,
-            json!([{"aud": "PROJECT", "user_id": "ann", "firebase": {"sign_in_provider": "password"}}]),
-            json!([{"aud": "PROJECT", "iss": "https://session.firebase.google.com/PROJECT"}]),
+            json!([{"aud": "PROJECT", "email_verified": true, "firebase": {"sign_in_provider": "password"}}]),
+            json!([
+                {"aud": "PROJECT", "email_verified": true, "iss": "https://session.firebase.google.com/PROJECT"},
+                {"aud": "PROJECT", "email_verified": false, "firebase": {"sign_in_provider": "password"}},
+                {"aud": "PROJECT", "firebase": {"sign_in_provider": "anonymous"}},
+            ]),
         ),
         "Google" => (
             "RS256",
             jwt,
-            json!([{"aud": "CLIENT", "azp": "CLIENT"}, {"aud": "CLIENT", "iss": "accounts.google.com"}]),
-            json!([{"aud": "OTHER", "azp": "CLIENT"}, {"aud": "CLIENT", "iss": "google.com"}]),
+            json!([
+                {"aud": "CLIENT", "azp": "CLIENT"},
+                {"aud": "CLIENT", "azp": "CLIENT", "iss": "accounts.google.com"},
+            ]),
+            json!([
+                {"aud": "OTHER", "azp": "CLIENT"},
+                {"aud": "CLIENT", "azp": "CLIENT", "iss": "google.com"},
+                {"aud": "CLIENT", "azp": "SERVICE-ACCOUNT"},
+            ]),
         ),
         "Keycloak" => (
             "RS256",
@@ -97,7 +120,7 @@ fn tokens_of(provider: &str) -> (&'static str, Option<&'static str>, Value, Valu
             "ES384",
             Some("at+jwt"),
             json!([{"aud": "API", "client_id": "CLIENT", "scope": "", "jti": "j"}]),
-            json!([{"aud": "CLIENT", "at_hash": "h"}]),
+            json!([{"aud": "CLIENT", "at_hash": "h"}, {"aud": "API", "client_id": "OTHER"}]),
         ),
         "Supabase" => (
             "ES256",
@@ -109,7 +132,10 @@ fn tokens_of(provider: &str) -> (&'static str, Option<&'static str>, Value, Valu
             "RS256",
             jwt,
             json!([{"aud": ["CLIENT", "PROJECT"], "client_id": "CLIENT", "jti": "j", "nbf": 1}]),
-            json!([{"aud": ["CLIENT", "PROJECT"], "azp": "CLIENT", "amr": ["pwd"], "auth_time": 1}]),
+            json!([
+                {"aud": ["CLIENT", "PROJECT"], "azp": "CLIENT", "client_id": "CLIENT", "auth_time": 1},
+                {"aud": ["OTHER", "PROJECT"], "client_id": "OTHER", "jti": "j", "nbf": 1},
+            ]),
         ),
         _ => panic!("add a token of {provider}"),
     }
