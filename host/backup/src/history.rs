@@ -92,9 +92,10 @@ fn changes(step: &Step<'_>, state_key: &[u8], engine: &Engine) -> Result<Vec<Cha
 fn has_effect(result: &OperationResult) -> bool {
     match result {
         OperationResult::Responded { response, .. } => matches!(response, Response::Success(_)),
-        OperationResult::Refused(_) | OperationResult::NoRoom(_) | OperationResult::Rejected(_) => {
-            false
-        }
+        OperationResult::Refused(_)
+        | OperationResult::NoRoom(_)
+        | OperationResult::Forgotten
+        | OperationResult::Rejected(_) => false,
         _ => true,
     }
 }

@@ -37,6 +37,7 @@ mod module_calls;
 mod outbox;
 mod reinstall;
 mod responses;
+mod sequence_memory;
 mod sequences;
 mod session_replay;
 mod sessions;

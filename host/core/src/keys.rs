@@ -24,6 +24,8 @@
 //! 17 03 period u64 id[16] number u64 response to a command of a sequence; with the number 0, its progress
 //! 18 shelf u8                        first key of such records that may still exist
 //! 19 lifetime u8                     key clock, and size of such records
+//! 1a id[16]                          numbers that a sequence has used
+//! 1b                                 horizon: highest date in the deleted ones of these records
 //! 20 due u64 name                    timers by time
 //! 21 name                            timers by name: 00 and the module's key, or 01 and a session
 //! 30 module hash[32]                 module: number of chunks, and how many are stored
@@ -64,6 +66,8 @@ pub const MEMBERSHIP_PLAN: &[u8] = &[0x0d];
 pub const MIGRATION_EFFECTS: &[u8] = &[0x0e];
 /// Absent until the list changes for the first time.
 pub const ACCESS_LIST: &[u8] = &[0x0f];
+/// Absent until a record of a sequence with dates is deleted.
+pub const SEQUENCE_HORIZON: &[u8] = &[0x1b];
 
 const PROFILE: u8 = 0x10;
 const PROGRESS: u8 = 0x11;
@@ -75,6 +79,7 @@ const PAYLOAD_REFERENCES: u8 = 0x16;
 const KEYED_RESPONSE: u8 = 0x17;
 const KEYED_RESPONSES_BEGIN: u8 = 0x18;
 const KEY_LEDGER: u8 = 0x19;
+const SEQUENCE_RECORD: u8 = 0x1a;
 const TIMER_BY_DUE: u8 = 0x20;
 const TIMER: u8 = 0x21;
 const MODULE: u8 = 0x30;
@@ -186,6 +191,14 @@ pub fn keyed_responses_begin(shelf: KeyShelf) -> Vec<u8> {
 
 pub fn key_ledger(lifetime: KeyLifetime) -> Vec<u8> {
     concat(KEY_LEDGER, &[&[lifetime as u8]])
+}
+
+pub fn sequence_record(sequence: &[u8; 16]) -> Vec<u8> {
+    concat(SEQUENCE_RECORD, &[sequence])
+}
+
+pub fn sequence_records() -> KeyRange {
+    all(SEQUENCE_RECORD)
 }
 
 /// Event that the module gets when a timer fires. Also the name of the timer.

@@ -15,6 +15,7 @@
 //! | 7 | sequences of commands, and idempotency keys that are filed by the minute; see [`SEQUENCES`] |
 //! | | the list of clients; see [`ACCESS`] |
 //! | 8 | a migration can say that it has changed nothing; see [`EMPTY_MIGRATIONS`] |
+//! | | a repeat whose response has expired is refused; see [`SEQUENCE_MEMORY`] |
 
 /// Level of release 0.1.0. It differs from the next level in these rules:
 ///
@@ -62,6 +63,10 @@ pub const SEQUENCES: u32 = 7;
 /// Level from which a migration can say that it has left the data as it is. The preparation then gets the description of
 /// the active module, as if both had the same state version.
 pub const EMPTY_MIGRATIONS: u32 = 8;
+
+/// Level from which the cluster remembers the numbers of a sequence for longer than their responses, and refuses a
+/// command that it may have executed.
+pub const SEQUENCE_MEMORY: u32 = 8;
 
 /// Newest level that this release supports.
 pub const NEWEST: u32 = 8;

@@ -157,6 +157,8 @@ pub enum OperationResult {
     Refused(Refusal),
     /// A command was refused. The state is unchanged, and the client can try again.
     NoRoom(Shortage),
+    /// A numbered command was refused, because it may be a repeat whose response has expired. The state is unchanged.
+    Forgotten,
     /// A session was created, or found by its creation key.
     Created {
         session: SessionId,
@@ -249,6 +251,9 @@ impl OperationResult {
             }
             Self::NoRoom(shortage) => {
                 out.u8(12).u8(*shortage as u8);
+            }
+            Self::Forgotten => {
+                out.u8(13);
             }
             Self::Stepped { next } => {
                 out.u8(20).u8(u8::from(next.is_some()));

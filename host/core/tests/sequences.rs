@@ -63,6 +63,105 @@ fn responses_are_deleted_when_the_client_has_them() {
 }
 
 #[test]
+fn repeat_gets_its_response_or_is_refused_at_any_age() {
+    for (start, pause) in (0..3).flat_map(|start| (0..12).map(move |pause| (start, pause))) {
+        for after in [None, Some(0)] {
+            let mut machine = Machine::new();
+            pass(&mut machine, start);
+            let first = machine.one(numbered(at(1, after, 1)));
+            pass(&mut machine, pause);
+            let expected = if pause <= 6 { first } else { OperationResult::Forgotten };
+            assert_eq!(machine.one(numbered(at(1, after, 1))), expected);
+            machine.one(numbered(at(2, after, 1)));
+            assert_eq!(machine.modules.take_calls().len(), 2, "the sequence goes on");
+        }
+    }
+}
+
+#[test]
+fn repeat_is_refused_although_other_commands_keep_its_sequence_alive() {
+    let mut machine = Machine::new();
+    machine.one(numbered(at(1, None, 1)));
+    for number in 2..20 {
+        pass(&mut machine, 1);
+        machine.one(numbered(at(number, None, 1)));
+        machine.one(numbered(at(1, None, 1)));
+    }
+    assert_eq!(machine.modules.take_calls().len(), 19);
+    assert_eq!(machine.one(numbered(at(1, None, 1))), OperationResult::Forgotten);
+}
+
+#[test]
+fn idempotency_key_answers_a_repeat_for_its_hour_and_then_it_is_refused() {
+    let mut machine = Machine::new();
+    let command = || numbered(SequencePosition { has_key: true, ..at(1, Some(0), 1) });
+    let first = machine.one(command());
+    pass(&mut machine, 50);
+    assert_eq!(machine.one(command()), first);
+    pass(&mut machine, 50);
+    assert_eq!(machine.one(command()), OperationResult::Forgotten);
+}
+
+const TODAY_US: u64 = 1_800_000_000_000_000;
+const DAY_US: u64 = 24 * 3600 * 1_000_000;
+const WEEK_MINUTES: u32 = 7 * 24 * 60;
+
+/// Sends the first command of a sequence. Returns true if it runs.
+fn begin_sequence(machine: &mut Machine, time_us: u64, id: u8, number: u64) -> bool {
+    let position = SequencePosition { sequence: [id; 16], ..at(number, Some(0), number) };
+    machine.apply_at(time_us, vec![numbered(position)]);
+    !machine.modules.take_calls().is_empty()
+}
+
+fn sequence_records(machine: &Machine) -> usize {
+    let (start, end) = quorate_core::keys::sequence_records();
+    machine.state.0.range(start..end).count()
+}
+
+#[test]
+fn repeat_with_a_date_is_refused_after_its_record_is_deleted() {
+    let mut machine = Machine::new();
+    assert!(begin_sequence(&mut machine, TODAY_US, 9, TODAY_US));
+    assert!(begin_sequence(&mut machine, TODAY_US, 8, 1));
+    pass(&mut machine, WEEK_MINUTES);
+    let later = TODAY_US + 7 * DAY_US;
+    assert!(begin_sequence(&mut machine, later, 7, later));
+    assert_eq!(sequence_records(&machine), 1);
+    assert!(!begin_sequence(&mut machine, later, 9, TODAY_US));
+    assert!(begin_sequence(&mut machine, later, 9, later), "a new command of this sequence");
+    assert!(!begin_sequence(&mut machine, later, 9, TODAY_US));
+    assert!(begin_sequence(&mut machine, later, 6, 1), "a client with small numbers");
+}
+
+#[test]
+fn wrong_clocks_do_not_lock_other_clients_out() {
+    let future = TODAY_US + 1000 * DAY_US;
+    let later = TODAY_US + 7 * DAY_US;
+    // The wrong clock is that of the clients, or that of a client and of the cluster.
+    for (cluster_time, sweeping_date) in [(later, 2 * future), (2 * future, later)] {
+        let mut machine = Machine::new();
+        assert!(begin_sequence(&mut machine, TODAY_US, 9, future));
+        pass(&mut machine, WEEK_MINUTES);
+        assert!(begin_sequence(&mut machine, cluster_time, 8, sweeping_date));
+        assert!(begin_sequence(&mut machine, cluster_time, 7, later));
+    }
+}
+
+#[test]
+fn records_of_idle_sequences_are_deleted_as_new_ones_begin() {
+    let mut machine = Machine::new();
+    for week in 0..10_u32 {
+        let commands = (0..200).map(|client: u32| {
+            let sequence = half_hash(&(1000 * week + client).to_be_bytes());
+            numbered(SequencePosition { sequence, ..at(1, None, 1) })
+        });
+        machine.apply(commands.collect());
+        pass(&mut machine, WEEK_MINUTES);
+    }
+    assert!((200..300).contains(&sequence_records(&machine)), "{}", sequence_records(&machine));
+}
+
+#[test]
 fn repeat_of_an_idempotency_key_lets_the_next_command_follow() {
     let mut machine = Machine::new();
     let first = machine.one(keyed(header(1), &[]));

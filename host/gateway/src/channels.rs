@@ -101,8 +101,8 @@ impl Demultiplexer {
         self.candidates.remove(&socket);
         let open = self.carriers.remove(&socket).into_iter().flat_map(|carrier| carrier.open);
         let channels = open.map(|channel| ConnectionId::Channel { socket, channel });
-        let ids = channels.chain([ConnectionId::Socket(socket)]);
-        self.events.extend(ids.map(|id| ClientSocketEvent::Disconnected { id }));
+        self.events.extend(channels.map(|id| ClientSocketEvent::CarrierLost { id }));
+        self.events.push(ClientSocketEvent::Disconnected { id: ConnectionId::Socket(socket) });
     }
 }
 
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(sockets.received(SOCKET, ChannelFrame::Close(0).encode().into()), None);
         sockets.events.clear();
         sockets.disconnected(SOCKET);
-        let [ClientSocketEvent::Disconnected { id }, _socket] = &sockets.events[..] else {
+        let [ClientSocketEvent::CarrierLost { id }, _socket] = &sockets.events[..] else {
             panic!("{:?}", sockets.events);
         };
         assert_eq!(*id, ConnectionId::Channel { socket: SOCKET, channel: 1 });

@@ -113,6 +113,10 @@ pub enum ClientSocketEvent {
     Disconnected {
         id: ConnectionId,
     },
+    /// The last event of a channel whose carrier has ended. The client behind the other node may be well.
+    CarrierLost {
+        id: ConnectionId,
+    },
 }
 
 /// Sends to clients, and closes their connections.

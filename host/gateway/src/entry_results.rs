@@ -384,6 +384,7 @@ fn command_outcome(result: &OperationResult) -> (Option<LogIndex>, Outcome) {
         OperationResult::NoRoom(Shortage::Keys) => {
             return (None, Outcome::TooManyKeys { retry_after_ms: 1000 });
         }
+        OperationResult::Forgotten => return (None, Outcome::Forgotten),
         other => {
             tracing::error!(?other, "a command has the result of another operation");
             return (None, Outcome::Unknown);

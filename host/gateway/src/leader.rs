@@ -1,6 +1,9 @@
 //! The gateway while this node leads. [`Gateway::leader`](crate::Gateway::leader) checks the role once for
 //! each event, and the methods of [`Leader`] rely on it.
 
+use std::time::Duration;
+
+use quorate_core::query;
 use quorate_protocol::SessionId;
 use quorate_protocol::v2::{Member, ServerMessage, SessionCloseReason};
 
@@ -10,6 +13,11 @@ use super::client_socket::ConnectionId;
 use super::clients::Clients;
 use super::leader_state::LeaderState;
 use super::reads::Reads;
+
+/// The capability of a worker for typed jobs.
+const WORK_ON: &str = "work-on";
+/// Time in which a worker that has closed its connection must open another one.
+const WORKER_RETURN_TIME: Duration = Duration::from_secs(4);
 
 /// Borrows the parts of the gateway that a leader needs.
 pub(super) struct Leader<'a> {
@@ -48,6 +56,21 @@ impl Leader<'_> {
                 payload: request.payload.to_vec(),
             };
             self.clients.send(connection, message);
+        }
+    }
+
+    /// Takes a worker for dead if it has closed this connection, and does not return soon. Its jobs then go to others.
+    pub(super) fn expire_worker_soon(&mut self, id: ConnectionId) {
+        let Some(binding) = self.clients.connections.get(id).and_then(|it| it.binding) else {
+            return;
+        };
+        match query::session(&*self.deps.state.view(), binding.session) {
+            Ok(Some((profile, _))) if profile.capabilities.contains_key(WORK_ON) => {
+                let deadline = self.deps.driver.now() + WORKER_RETURN_TIME;
+                self.state.sessions.shorten(binding.session, id, deadline);
+            }
+            Ok(_) => {}
+            Err(fault) => self.deps.consensus.fail(fault),
         }
     }
 

@@ -313,7 +313,13 @@ impl Gateway {
                 self.clients.connections.insert(id, remote, caller, self.deps.driver.now());
             }
             ClientSocketEvent::Message { id, frame } => self.handle_and_measure(id, &frame),
-            ClientSocketEvent::Disconnected { id } => self.disconnected(id),
+            ClientSocketEvent::Disconnected { id } => {
+                if let Some(mut leader) = self.leader() {
+                    leader.expire_worker_soon(id);
+                }
+                self.disconnected(id);
+            }
+            ClientSocketEvent::CarrierLost { id } => self.disconnected(id),
         }
     }
 

@@ -117,6 +117,21 @@ impl Sessions {
         }
     }
 
+    /// Lets a session expire at `deadline` at the latest, unless it gets another connection than this one.
+    pub(super) fn shorten(
+        &mut self,
+        session: SessionId,
+        connection: ConnectionId,
+        deadline: Instant,
+    ) {
+        if let Some(live) = self.by_id.get_mut(&session)
+            && live.connection == Some(connection)
+        {
+            live.deadline = live.deadline.min(deadline);
+            self.next_deadline = self.next_deadline.min(deadline);
+        }
+    }
+
     /// Gives a session its full timeout again. Returns false if the session is about to expire or
     /// is bound to another connection.
     pub(super) fn keep_alive(

@@ -196,6 +196,7 @@ pub(super) fn outcome_slug(outcome: &Outcome) -> &'static str {
         Outcome::OutOfOrder { .. } => "out-of-order",
         Outcome::Overloaded { .. } | Outcome::DiskFull { .. } => "overloaded",
         Outcome::TooManyKeys { .. } => "too-many-keys",
+        Outcome::Forgotten => "forgotten",
         Outcome::Migrating => "migrating",
         Outcome::NotLeader { .. } => "not-leader",
         Outcome::Fenced => "fenced",

@@ -356,6 +356,7 @@ mod tests {
     use crate::routes::BODY_BYTES_MAX;
 
     const PAGE: &str = "https://shop.example";
+    const COMMAND: &str = r#"[{"path":"/v1/call/add","key":"k"}]"#;
 
     /// Starts the API of a node that has not started. It stops when the sender is dropped.
     async fn start(limits: ApiLimits) -> (HttpServer, Arc<Api>, watch::Sender<bool>) {
@@ -383,6 +384,13 @@ mod tests {
         let head = format!("POST {path} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n");
         stream.write_all(head.as_bytes()).await.unwrap();
         stream.shutdown().await.unwrap();
+        response(stream).await
+    }
+
+    async fn post_calls(server: &HttpServer, headers: &str, calls: &str) -> String {
+        let mut stream = TcpStream::connect(server.address()).await.unwrap();
+        let head = format!("POST /v1/calls HTTP/1.0\r\n{headers}content-length: {}", calls.len());
+        stream.write_all(format!("{head}\r\n\r\n{calls}").as_bytes()).await.unwrap();
         response(stream).await
     }
 
@@ -414,13 +422,8 @@ mod tests {
     #[tokio::test]
     async fn gathered_calls_have_their_own_problems_and_limits() {
         let (server, api, _stop) = start(ApiLimits::new(1)).await;
-        let gathered = async |headers: &str, calls: &str| {
-            let mut stream = TcpStream::connect(server.address()).await.unwrap();
-            let head =
-                format!("POST /v1/calls HTTP/1.0\r\n{headers}content-length: {}", calls.len());
-            stream.write_all(format!("{head}\r\n\r\n{calls}").as_bytes()).await.unwrap();
-            response(stream).await
-        };
+        api.has_sequences.store(true, Relaxed);
+        let gathered = async |headers: &str, calls: &str| post_calls(&server, headers, calls).await;
         let calls =
             r#"[{"path":"/v1/call/a","key":"k"},{"path":"/v1/call/a"},{"path":"/v1/close"}]"#;
         let response = gathered("", calls).await;
@@ -447,6 +450,41 @@ mod tests {
         }
         let _all = api.gathered_calls.try_acquire_many(RUNNING_CALLS_MAX as u32).unwrap();
         assert_eq!(gathered("", calls).await.matches("too-many-calls").count(), 3);
+    }
+
+    #[tokio::test]
+    async fn passing_refusal_proves_nothing_if_a_browser_or_proxy_has_sent_the_request() {
+        let (server, _api, _stop) = start(ApiLimits::new(1)).await;
+        for trace in [format!("origin: {PAGE}\r\n"), "x-forwarded-for: ::1\r\n".to_owned()] {
+            let response = post_calls(&server, &trace, COMMAND).await;
+            assert!(response.ends_with(r#""applied":"unknown"}"#), "{response}");
+            let headers = format!("{trace}idempotency-key: k\r\n");
+            let response = post(&server, "/v1/call/add", &headers).await;
+            assert!(response.ends_with(r#""applied":"unknown"}"#), "{response}");
+            let response = post(&server, "/v1/call/%ff", &headers).await;
+            assert!(response.ends_with(r#""attempt":"not-applied"}"#), "{response}");
+        }
+    }
+
+    #[tokio::test]
+    async fn starting_node_refuses_gathered_commands_as_a_whole() {
+        let (server, _api, _stop) = start(ApiLimits::new(1)).await;
+        assert!(post_calls(&server, "", COMMAND).await.starts_with("HTTP/1.0 503"));
+    }
+
+    #[tokio::test]
+    async fn refusal_arrives_although_the_client_first_sends_a_huge_body() {
+        let (server, _api, _stop) = start(ApiLimits::new(1)).await;
+        let body = vec![b' '; 10 * BODY_BYTES_MAX];
+        for (header, status) in [("", 413), ("origin: https://other.example\r\n", 403)] {
+            let mut stream = TcpStream::connect(server.address()).await.unwrap();
+            let length = body.len();
+            let head =
+                format!("POST /v1/call HTTP/1.1\r\n{header}content-length: {length}\r\n\r\n");
+            stream.write_all(head.as_bytes()).await.unwrap();
+            stream.write_all(&body).await.unwrap();
+            assert!(response(stream).await.starts_with(&format!("HTTP/1.1 {status}")));
+        }
     }
 
     #[tokio::test]

@@ -114,12 +114,11 @@ impl<'a> Attempts<'a> {
             if let Some(problem) = cluster.lost_majority() {
                 return Err(RequestError::NotNow(problem));
             }
-            let mut leadership = cluster.consensus.watch_leadership();
-            let leader = leadership.borrow_and_update().leader;
+            let leader = cluster.consensus.leadership().leader;
             pause = tokio::select! {
                 biased;
                 () = cluster.driver.sleep(pause.max(failure.pause)) => (pause * 2).min(PAUSE_MAX),
-                Ok(_) = leadership.wait_for(|now| now.leader.is_some() && now.leader != leader) => PAUSE_MIN,
+                () = cluster.other_leader_than(leader) => PAUSE_MIN,
             };
         }
     }
@@ -128,12 +127,16 @@ impl<'a> Attempts<'a> {
         &mut self,
         message: impl FnOnce(u64) -> Frame,
     ) -> Result<LeaderAnswer, FailedAttempt> {
-        let connection =
-            self.link.for_calls(&self.client).await.map_err(FailedAttempt::not_applied)?;
-        (self.is_sent, self.reason) = (true, SILENT.into());
-        let answer = connection
-            .ask(message, || self.turn.iter().for_each(|turn| turn.set_sent(true)))
-            .await?;
+        let link = self.link;
+        let leader = link.cluster.consensus.leadership().leader;
+        let answer = tokio::select! {
+            biased;
+            answer = self.ask(message) => answer?,
+            () = link.cluster.other_leader_than(leader) => {
+                let failure = FailedAttempt::not_applied("the leader changes");
+                return Err(FailedAttempt { may_be_applied: self.is_sent, ..failure });
+            }
+        };
         let retry = |reason: &str, pause_ms: u32| {
             let pause = Duration::from_millis(pause_ms.into()).min(PAUSE_MAX);
             Err(FailedAttempt { pause, ..FailedAttempt::not_applied(reason) })
@@ -159,5 +162,15 @@ impl<'a> Attempts<'a> {
                 Ok(answer)
             }
         }
+    }
+
+    async fn ask(
+        &mut self,
+        message: impl FnOnce(u64) -> Frame,
+    ) -> Result<LeaderAnswer, FailedAttempt> {
+        let connection =
+            self.link.for_calls(&self.client).await.map_err(FailedAttempt::not_applied)?;
+        (self.is_sent, self.reason) = (true, SILENT.into());
+        connection.ask(message, || self.turn.iter().for_each(|turn| turn.set_sent(true))).await
     }
 }

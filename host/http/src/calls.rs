@@ -274,6 +274,7 @@ pub(crate) async fn success(cluster: &Cluster, outcome: Outcome) -> Result<Vec<u
             too_large(format!("at most {bytes_max} bytes are allowed"))
         }
         Outcome::OutOfOrder { .. } => sequences::out_of_order(),
+        Outcome::Forgotten => sequences::forgotten(),
         Outcome::NoSession => session_ended("it has expired or was closed, or the secret is wrong"),
         Outcome::Forbidden => not_allowed("the client has no right to do this"),
         Outcome::NoModule => unavailable("the cluster has no module yet"),

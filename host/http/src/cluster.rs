@@ -13,6 +13,7 @@ use quorate_gateway::local_connections::LocalConnections;
 use quorate_gateway::module_queries::Queries;
 use quorate_raft::Consensus;
 use quorate_raft::machine::ApplyStatus;
+use quorate_raft::types::NodeId;
 use quorate_runtime::drive::Driver;
 use quorate_storage::state::{AppliedView, StateStore};
 use tokio::sync::watch;
@@ -75,6 +76,16 @@ impl Cluster {
         let Some((index, _)) = heard else { return false };
         self.wait_until_applied(index).await;
         true
+    }
+
+    /// Waits until this node knows a leader, and that is not `leader`. Cancel-safe.
+    pub(crate) async fn other_leader_than(&self, leader: Option<NodeId>) {
+        let mut leadership = self.consensus.watch_leadership();
+        let changed = leadership.wait_for(|now| now.leader.is_some() && now.leader != leader);
+        // An error means that the node stops.
+        if changed.await.is_err() {
+            std::future::pending().await
+        }
     }
 
     /// Returns the reason why a request should not wait for a leader.

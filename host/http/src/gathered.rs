@@ -17,9 +17,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use crate::api::Api;
 use crate::calls::{self, Answer, KEY_HEADER, SESSION_HEADER};
 use crate::problem::{EarlierSender, Problem};
-use crate::routes::{self, ApiRequest, Route, STOP_TIME_MAX};
+use crate::routes::{self, ApiRequest, Route, STOP_TIME_MAX, UNBUFFERED};
 use crate::sender::Sender;
-use crate::sequences::{SequenceParams, Turn};
+use crate::sequences::{self, SequenceParams, Turn};
 use crate::server::REQUEST_TIME_MAX;
 use crate::users::Place;
 
@@ -53,12 +53,14 @@ fn keep_null<'de, D: Deserializer<'de>>(body: D) -> Result<Option<Box<RawValue>>
 }
 
 impl GatheredCall {
+    fn is_command(&self) -> bool {
+        routes::metrics_label(&self.path) == "call"
+    }
+
     fn turn(&self, api: &Api, sequence: Option<SequenceParams>) -> Result<Option<Turn>, Problem> {
         match (self.number, self.after, sequence) {
             (None, None, _) => Ok(None),
-            (Some(number), after, Some(sequence))
-                if routes::metrics_label(&self.path) == "call" =>
-            {
+            (Some(number), after, Some(sequence)) if self.is_command() => {
                 Ok(Some(api.turns.join(sequence.position(number, after, self.key.is_some())?)))
             }
             _ => Err(Problem::invalid(
@@ -73,11 +75,12 @@ struct Gathering {
     api: Arc<Api>,
     sender: Sender,
     session: Option<HeaderValue>,
+    earlier_sender: EarlierSender,
     _reserved: Reserved,
 }
 
 /// Starts the calls in their order.
-pub(crate) fn run(
+pub(crate) async fn run(
     api: &Arc<Api>,
     request: &ApiRequest<'_>,
     reserved: Reserved,
@@ -92,23 +95,29 @@ pub(crate) fn run(
         return Err(Problem::invalid("each call needs its own `key`"));
     }
     let sequence = request.params.map(|it| SequenceParams::read(it, request.sender)).transpose()?;
+    if !api.has_sequences() && calls.iter().any(GatheredCall::is_command) {
+        sequences::learn_level(api).await?;
+    }
     let turns: Vec<_> =
         calls.iter().map(|call| call.turn(api, sequence)).collect::<Result<_, _>>()?;
     let (api, sender) = (Arc::clone(api), request.sender.clone());
     let session = request.headers.get(SESSION_HEADER).cloned();
     let at_once = if sender.is_client() { CALLS_MAX } else { USER_CALLS_AT_ONCE };
-    let gathering =
-        Arc::new(Gathering { api: Arc::clone(&api), sender, session, _reserved: reserved });
+    let gathering = Arc::new(Gathering {
+        api: Arc::clone(&api),
+        sender,
+        session,
+        earlier_sender: EarlierSender::of(request.headers),
+        _reserved: reserved,
+    });
     let lines = futures::stream::iter(calls.into_iter().zip(turns).enumerate())
         .map(move |(position, (call, turn))| Arc::clone(&gathering).line(position, call, turn))
         .buffer_unordered(at_once)
         .take_until(async move { api.after(REQUEST_TIME_MAX, STOP_TIME_MAX).await })
         .ready_chunks(CALLS_MAX)
         .map(|lines| Ok::<_, Infallible>(Bytes::from(lines.concat())));
-    // The second header keeps nginx from waiting for the last line.
-    let headers =
-        [(header::CONTENT_TYPE.as_str(), "application/x-ndjson"), ("x-accel-buffering", "no")];
-    Ok((headers, Body::from_stream(lines)).into_response())
+    let content_type = [(header::CONTENT_TYPE, "application/x-ndjson")];
+    Ok((content_type, UNBUFFERED, Body::from_stream(lines)).into_response())
 }
 
 impl Gathering {
@@ -126,7 +135,7 @@ impl Gathering {
             Err(problem) => {
                 let mut problem = self.sender.visible(problem);
                 if label == "call" && (call.key.is_some() || call.number.is_some()) {
-                    problem = problem.after_earlier_attempts(EarlierSender::Client);
+                    problem = problem.after_earlier_attempts(self.earlier_sender);
                 }
                 let json = serde_json::to_string(&problem).expect("a problem has JSON");
                 (problem.status(), String::new(), json)

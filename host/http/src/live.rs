@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{HeaderName, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use quorate_core::records::half_hash;
 use quorate_engine::PayloadKind;
@@ -21,7 +21,7 @@ use crate::calls::{answer_json, unavailable};
 use crate::limits::Counted;
 use crate::payloads::{RequestError, RequestJson};
 use crate::problem::Problem;
-use crate::routes::ApiRequest;
+use crate::routes::{ApiRequest, UNBUFFERED};
 use crate::sender::Sender;
 use crate::server::Detached;
 use crate::users::{Place, Use};
@@ -86,13 +86,8 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         };
         Some((Ok::<_, Infallible>(event), stream))
     });
-    let headers = [
-        (header::CONTENT_TYPE, "text/event-stream"),
-        (header::CACHE_CONTROL, "no-cache"),
-        // Otherwise nginx holds the events back.
-        (HeaderName::from_static("x-accel-buffering"), "no"),
-    ];
-    let mut response = (headers, Body::from_stream(events)).into_response();
+    let content_type = [(header::CONTENT_TYPE, "text/event-stream")];
+    let mut response = (content_type, UNBUFFERED, Body::from_stream(events)).into_response();
     response.extensions_mut().insert(Detached);
     Ok(response)
 }

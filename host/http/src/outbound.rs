@@ -110,7 +110,9 @@ pub async fn exchange_with<T, F: Future<Output = Result<T, AnyError>>>(
     if let Some(authority) = url.authority() {
         request.headers_mut().insert(HOST, authority.as_str().parse()?);
     }
-    *request.uri_mut() = url.path_and_query().map_or("/", |path| path.as_str()).parse()?;
+    // Unlike `path_and_query`, `path` adds the slash that `http://host?query` lacks.
+    let query = url.query().map_or_else(String::new, |query| format!("?{query}"));
+    *request.uri_mut() = format!("{}{query}", url.path()).parse()?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let mut response = pin!(async { read(sender.send_request(request).await?).await });

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 
 use axum::Json;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -29,8 +29,19 @@ pub(crate) enum Applied {
 pub(crate) enum EarlierSender {
     /// The client, in another request.
     Client,
+    /// A browser or proxy, which may have sent this request before without telling the client.
+    Intermediary,
     /// This node, for this request.
     Node,
+}
+
+impl EarlierSender {
+    /// Returns the sender that may have repeated a request with these headers.
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let traces = ["origin", "via", "forwarded", "x-forwarded-for"];
+        let is_indirect = traces.into_iter().any(|name| headers.contains_key(name));
+        if is_indirect { Self::Intermediary } else { Self::Client }
+    }
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -156,8 +167,20 @@ impl Problem {
         if self.applied != Applied::No || self.covers_all_attempts {
             return self;
         }
-        let attempt = (sender == EarlierSender::Client).then_some("not-applied");
+        let had_no_effect = match sender {
+            EarlierSender::Client => true,
+            EarlierSender::Intermediary => !self.is_passing(),
+            EarlierSender::Node => false,
+        };
+        let attempt = if had_no_effect { Some("not-applied") } else { None };
         Self { applied: Applied::Unknown, attempt, ..self }
+    }
+
+    /// Returns true if another node, or this one a moment ago, may have accepted the same request.
+    pub(crate) fn is_passing(&self) -> bool {
+        let statuses =
+            [StatusCode::CONFLICT, StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE];
+        statuses.contains(&self.status)
     }
 
     pub(crate) fn is_outcome_unknown(&self) -> bool {

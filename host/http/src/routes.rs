@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::{Body, BodyDataStream, Bytes};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
@@ -27,8 +27,18 @@ use crate::{calls, cors, gathered, live, schema, sequences, streams, visitors};
 
 /// Replaces the rest of a request's time when the node stops. The server waits a little longer.
 pub(crate) const STOP_TIME_MAX: Duration = Duration::from_millis(2500);
+/// Time for which a refusal waits for the rest of its request.
+const DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 /// JSON takes more bytes than the payload, which has at most 1 MiB.
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
+
+/// Headers that keep proxies from holding back the parts of a response. nginx needs the second one. The others stop
+/// the compression in Express and in Starlette.
+pub(crate) const UNBUFFERED: [(&str, &str); 3] = [
+    ("cache-control", "no-cache, no-transform"),
+    ("x-accel-buffering", "no"),
+    ("content-encoding", "identity"),
+];
 
 /// A request that has passed the checks.
 pub(crate) struct ApiRequest<'a> {
@@ -104,11 +114,13 @@ pub(crate) fn metrics_label(path: &str) -> &'static str {
 impl<Peer: Sync> Handler<Peer> for Arc<Api> {
     async fn handle(&self, request: Request<Incoming>, _: &Peer, place: &Place) -> Response {
         let (head, body) = request.into_parts();
+        let mut body = Body::new(body).into_data_stream();
         let (route, began) = (metrics_label(head.uri.path()), self.driver.now());
-        let mut response = check_sender(self, &head, body, place).await;
-        if route == "call" && head.headers.contains_key(calls::KEY_HEADER) {
-            consider_earlier_attempts(&mut response);
+        let mut response = check_sender(self, &head, &mut body, place).await;
+        if !response.status().is_success() {
+            Box::pin(discard_body(self, body)).await;
         }
+        consider_earlier_attempts(route, &head, &mut response);
         if matches!(route, "call" | "calls") && self.has_sequences() {
             response.headers_mut().insert(sequences::OFFER_HEADER, HeaderValue::from_static("1"));
         }
@@ -124,11 +136,17 @@ pub(crate) fn count_request(api: &Api, route: &'static str, status: StatusCode, 
     observe(&metrics.http_request_duration.get_or_create(&HttpRoute { route }), elapsed);
 }
 
-/// Corrects `applied` in every problem of a command whose client has sent an idempotency key. The request
-/// may be a repeat.
-fn consider_earlier_attempts(response: &mut Response) {
-    if let Some(problem) = response.extensions_mut().remove::<Problem>() {
-        let problem = problem.after_earlier_attempts(EarlierSender::Client);
+/// Corrects `applied` in the problem of a request that may be a repeat.
+fn consider_earlier_attempts(route: &str, head: &Parts, response: &mut Response) {
+    let Some(problem) = response.extensions_mut().remove::<Problem>() else { return };
+    let sender = EarlierSender::of(&head.headers);
+    let may_be_wrong = match route {
+        "call" => head.headers.contains_key(calls::KEY_HEADER),
+        "calls" => sender == EarlierSender::Intermediary && problem.is_passing(),
+        _ => false,
+    };
+    if may_be_wrong {
+        let problem = problem.after_earlier_attempts(sender);
         *response.body_mut() = problem.into_response().into_body();
         response.headers_mut().remove(header::CONTENT_LENGTH);
     }
@@ -142,7 +160,12 @@ fn token(headers: &HeaderMap) -> Option<Cow<'_, str>> {
 
 /// Refuses senders with a wrong token, and web pages except those that the operator has allowed. Limits the time of
 /// all other requests.
-async fn check_sender(api: &Arc<Api>, head: &Parts, body: Incoming, place: &Place) -> Response {
+async fn check_sender(
+    api: &Arc<Api>,
+    head: &Parts,
+    body: &mut BodyDataStream,
+    place: &Place,
+) -> Response {
     let ApiOptions { own_name, origins, clients, users, .. } = &api.options;
     let token = token(&head.headers);
     let token = token.as_deref();
@@ -221,7 +244,7 @@ async fn route(
     api: &Arc<Api>,
     sender: &Sender,
     head: &Parts,
-    body: Incoming,
+    body: &mut BodyDataStream,
     place: &Place,
 ) -> Result<Response, Problem> {
     let quotas = &api.users.quotas;
@@ -274,7 +297,7 @@ async fn route(
     match route {
         Route::Call => respond(calls::call(api, request, None).await?, reserved),
         Route::Query => respond(calls::query(api, request).await?, reserved),
-        Route::Calls => gathered::run(api, request, reserved),
+        Route::Calls => Box::pin(gathered::run(api, request, reserved)).await,
         Route::Live => Box::pin(live::open(Arc::clone(api), request)).await,
         Route::Stream => Box::pin(streams::open(Arc::clone(api), request)).await,
         Route::Ack => Ok(streams::acknowledge(api, request.body)?.into_response()),
@@ -292,10 +315,9 @@ pub(crate) fn decoded_name(name: Option<&str>) -> Result<Option<Cow<'_, str>>, P
 /// Receives the body of a request, and reserves its memory. Fails if the bodies of all requests need too much.
 async fn receive_body(
     api: &Api,
-    body: Incoming,
+    frames: &mut BodyDataStream,
     bytes_max: usize,
 ) -> Result<(Vec<u8>, Option<OwnedSemaphorePermit>), Problem> {
-    let mut frames = Body::new(body).into_data_stream();
     let (mut body, mut reserved) = (Vec::new(), None::<OwnedSemaphorePermit>);
     while let Some(frame) = frames.next().await {
         let frame: Bytes = frame.map_err(Problem::invalid)?;
@@ -316,6 +338,16 @@ async fn receive_body(
         body.extend_from_slice(&frame);
     }
     Ok((body, reserved))
+}
+
+/// Reads the rest of a refused request. After an earlier response, a proxy would close its connection to a client that
+/// still sends.
+async fn discard_body(api: &Api, mut frames: BodyDataStream) {
+    tokio::select! {
+        biased;
+        () = async { while let Some(Ok(_)) = frames.next().await {} } => {}
+        () = api.after(DISCARD_TIME_MAX, Duration::ZERO) => {}
+    }
 }
 
 #[cfg(test)]

@@ -3,18 +3,38 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::{HeaderName, StatusCode};
 use parking_lot::Mutex;
 use quorate_core::user;
 use quorate_protocol::v2::SequencePosition;
 use tokio::sync::watch;
+use tokio::time::timeout;
 
-use crate::problem::Problem;
+use crate::api::Api;
+use crate::calls::unavailable;
+use crate::problem::{Applied, Problem};
 use crate::sender::Sender;
 
 /// Tells a client that the cluster takes numbered commands.
 pub(crate) const OFFER_HEADER: HeaderName = HeaderName::from_static("quorate-sequences");
+
+/// Time in which a node must learn if its cluster takes numbered commands.
+const LEARN_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Waits until this node knows the level of its cluster. Fails if it starts, has no data, or is cut off.
+///
+/// A success without [`OFFER_HEADER`] makes a client stop numbering its commands, which ends their order.
+pub(crate) async fn learn_level(api: &Api) -> Result<(), Problem> {
+    let cluster = &api.started()?.cluster;
+    match timeout(LEARN_TIME_MAX, cluster.catch_up()).await {
+        Ok(true) => Ok(()),
+        Ok(false) | Err(_) => {
+            Err(unavailable("this node does not have the data of its cluster yet"))
+        }
+    }
+}
 
 /// The parameters `sequence` and `pending` of a request.
 #[derive(Debug, Clone, Copy)]
@@ -115,4 +135,10 @@ pub(crate) fn out_of_order() -> Problem {
     let detail =
         "the command in `after` was not executed, or a later command has given this one up";
     Problem::new(StatusCode::CONFLICT, "out-of-order", title, detail)
+}
+
+pub(crate) fn forgotten() -> Problem {
+    let title = "the cluster cannot tell if this command was applied";
+    let detail = "its number is minutes old, or the clock of the client is days behind";
+    Problem::new(StatusCode::GONE, "too-late", title, detail).applied(Applied::Unknown)
 }

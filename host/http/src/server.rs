@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -40,6 +41,9 @@ pub(crate) const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 const SHUTDOWN_TIME_MAX: Duration = Duration::from_secs(3);
 /// Time at shutdown in which an idle connection still takes a request, which may be on its way.
 const LAST_REQUEST_TIME: Duration = Duration::from_millis(250);
+/// Time for which the rest of a refused request is discarded. Closing a connection with unread bytes resets it, and the
+/// client would lose the refusal.
+const LINGER_TIME_MAX: Duration = Duration::from_secs(30);
 /// Connections in the kernel's queue. Thousands of streams come at once when another node stops.
 const BACKLOG: u32 = 4096;
 /// Limits the head of a request, and the bytes that wait for a slow reader.
@@ -301,8 +305,10 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
         let reader = &SharedReader(Arc::new(Mutex::new(reader)));
         let (streaming, detaching) = (&Notify::new(), &Notify::new());
         let detached = &Mutex::new(None);
+        let was_refused = &AtomicBool::new(false);
         let service = service_fn(|request| {
             handler.handle(request, peer, place).then(move |mut response| {
+                was_refused.store(response.status().as_u16() >= 400, Relaxed);
                 let headers = response.headers_mut();
                 let content_type = headers.get(header::CONTENT_TYPE);
                 let is_stream = content_type.is_some_and(|kind| kind == "text/event-stream");
@@ -361,7 +367,15 @@ impl<H: Handshake, R: Handler<H::Peer>> ConnectionServer<H, R> {
                 () = detaching.notified() => {}
             }
             let response = detached.lock().take();
-            let Some(mut response) = response else { return };
+            let Some(mut response) = response else {
+                if was_refused.load(Relaxed) {
+                    tokio::select! {
+                        _ = futures::future::join(writer.shutdown(), reader.ended()) => {}
+                        () = wait_unless_stopping(stopping.clone(), Some(LINGER_TIME_MAX), Duration::ZERO) => {}
+                    }
+                }
+                return;
+            };
             let written = match response.extensions_mut().remove::<Tunnel>() {
                 Some(tunnel) => tokio::select! {
                     ended = tunnel.run(reader.clone(), &mut writer) => ended,
@@ -409,7 +423,10 @@ impl SharedReader {
     /// Discards bytes until the other side has closed the connection.
     async fn ended(&self) {
         let mut reader = self.clone();
-        while reader.read(&mut [0; 64]).await.is_ok_and(|bytes| bytes > 0) {}
+        // An idle stream waits here, and must not hold a large buffer.
+        if reader.read(&mut [0; 1]).await.is_ok_and(|bytes| bytes > 0) {
+            let _ = tokio::io::copy(&mut reader, &mut tokio::io::sink()).await;
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
-use futures::Stream;
+use futures::{Stream, StreamExt as _};
 use parking_lot::Mutex;
 use quorate_client::{
     CallError, CallRejection, Client, ClientBuilder, ConnectError, NotAppliedReason, ServerRequest,
@@ -33,13 +33,15 @@ use crate::limits::{ApiLimits, Counted};
 use crate::link::{LeaderLink, NO_LEADER};
 use crate::payloads::{RequestError, RequestJson};
 use crate::problem::{Applied, Problem};
-use crate::routes::ApiRequest;
+use crate::routes::{ApiRequest, UNBUFFERED};
 
 /// Time to open the session, and again to run the command.
 const OPEN_TIME_MAX: Duration = Duration::from_secs(20);
 const ENCODE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Interval at which a silent stream gets a comment. Generated clients leave a node after 15 s of silence.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for which a stopping node keeps the connection of a session, unless its process ends first.
+const KEPT_AT_STOP: Duration = Duration::from_secs(30);
 /// Events that are converted to JSON at one time. An event for thousands of streams must leave threads and
 /// instances of the module to calls.
 const CONVERSIONS_MAX: usize = 4;
@@ -216,16 +218,16 @@ pub(crate) async fn open(api: Arc<Api>, request: &ApiRequest<'_>) -> Result<Resp
         id_prefix: format!("{id}.{secret}."),
         received: last_event.map_or(RequestId(0), |event| event.request),
         requests,
-        _session: session,
+        session,
         _place: place,
     };
     let keep_alive = KeepAlive::new().interval(KEEP_ALIVE_INTERVAL);
-    let mut response = Sse::new(events.into_stream()).keep_alive(keep_alive).into_response();
-    let headers = response.headers_mut();
-    // Otherwise nginx holds the events back.
-    headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    // A proxy in Node.js holds the headers back until the body begins, and the reader needs its session from them.
+    let greeting = (!has_command).then(|| Ok(Event::default().comment("")));
+    let events = futures::stream::iter(greeting).chain(events.into_stream());
+    let mut response = (UNBUFFERED, Sse::new(events).keep_alive(keep_alive)).into_response();
     if let Ok(session) = HeaderValue::try_from(format!("{id}:{secret}")) {
-        headers.insert(SESSION_HEADER, session);
+        response.headers_mut().insert(SESSION_HEADER, session);
     }
     Ok(response)
 }
@@ -375,7 +377,7 @@ struct EventStream {
     received: RequestId,
     requests: ServerRequests,
     /// Keeps the session connected.
-    _session: Client,
+    session: Client,
     _place: (OwnedSemaphorePermit, Counted),
 }
 
@@ -385,6 +387,14 @@ impl Drop for EventStream {
             && let Ok(started) = self.api.started()
         {
             started.streams.acknowledged.remove_if_ended(self.id);
+            if *self.api.stopping().borrow() {
+                // The leader must not take a worker for dead because its node stops.
+                let session = self.session.clone();
+                self.api.driver.task(async move {
+                    tokio::time::sleep(KEPT_AT_STOP).await;
+                    drop(session);
+                });
+            }
         }
     }
 }

@@ -91,6 +91,9 @@ pub enum Outcome {
         /// Suggested pause in milliseconds; 0 if the client should choose.
         retry_after_ms: u32,
     },
+    /// A command with a [position](super::SequencePosition) is so old that the cluster cannot tell if it was executed
+    /// before. It is not executed now or later. Final, kind 18.
+    Forgotten,
 }
 
 impl Outcome {
@@ -105,6 +108,7 @@ impl Outcome {
                 | Self::Conflict
                 | Self::Evicted
                 | Self::Void
+                | Self::Forgotten
         )
     }
 
@@ -145,6 +149,7 @@ impl Outcome {
             15 => Self::Forbidden,
             16 => Self::DiskFull { retry_after_ms: r.u32()? },
             17 => Self::TooManyKeys { retry_after_ms: r.u32()? },
+            18 => Self::Forgotten,
             value => {
                 return Err(DecodeError::UnknownValue { field: "outcome", value });
             }
@@ -174,7 +179,8 @@ impl Outcome {
             | Self::NoModule
             | Self::Unknown
             | Self::NoSession
-            | Self::Forbidden => {}
+            | Self::Forbidden
+            | Self::Forgotten => {}
         }
         Ok(())
     }
@@ -199,6 +205,7 @@ impl Outcome {
             Self::Forbidden => 15,
             Self::DiskFull { .. } => 16,
             Self::TooManyKeys { .. } => 17,
+            Self::Forgotten => 18,
         }
     }
 }

@@ -57,7 +57,7 @@ impl EntryExecutor<'_> {
             step.map(|step| self.advance_sequence(step)).transpose()?;
             return self.answer_repeat(command, cached);
         }
-        step.as_ref().map(|step| step.check_not_overtaken()).transpose()?;
+        step.as_ref().map(|step| step.check_not_late()).transpose()?;
         let call = self.run_keyed_command(command, user, payload, &ledger)?;
         let response = self.response_to_keep(&call.response);
         let cached =

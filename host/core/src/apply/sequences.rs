@@ -4,10 +4,11 @@
 use quorate_protocol::RequestId;
 use quorate_protocol::v2::{KeyLifetime, SequencePosition};
 
+use super::sequence_memory::SequenceMemory;
 use super::{EarlyExit, EntryExecutor};
 use crate::idempotency::{KeyPeriod, SequenceProgress};
 use crate::records::Record as _;
-use crate::result::Refusal;
+use crate::result::{OperationResult, Refusal};
 use crate::state::{Fault, key_after};
 use crate::{keys, levels};
 
@@ -22,6 +23,8 @@ pub(super) struct SequenceStep {
     progress: SequenceProgress,
     /// Place of `progress`. `None` for a new sequence.
     period: Option<KeyPeriod>,
+    /// `None` below [`levels::SEQUENCE_MEMORY`].
+    memory: Option<SequenceMemory>,
 }
 
 impl SequenceStep {
@@ -30,11 +33,16 @@ impl SequenceStep {
         !self.position.has_key && self.position.number > self.progress.highest
     }
 
-    /// Refuses a new command that would run after a later one. That happens only if its client has given it up.
-    pub(super) fn check_not_overtaken(&self) -> Result<(), Refusal> {
+    /// Refuses a command without a response if it may have run long ago, or would run after a later one.
+    pub(super) fn check_not_late(&self) -> Result<(), EarlyExit> {
+        let number = self.position.number;
+        if self.memory.as_ref().is_some_and(|memory| memory.may_have_forgotten(number)) {
+            return Err(EarlyExit::Result(OperationResult::Forgotten));
+        }
+        // A later command has run only if the client has given this one up.
         let last = self.progress.last_ordered;
-        if self.position.after.is_some() && self.position.number <= last {
-            return Err(out_of_order(last.saturating_add(1)));
+        if self.position.after.is_some() && number <= last {
+            return Err(out_of_order(last.saturating_add(1)).into());
         }
         Ok(())
     }
@@ -65,12 +73,19 @@ impl EntryExecutor<'_> {
         if position.after.is_some_and(|after| after > progress.last_ordered) {
             return Err(out_of_order(progress.last_ordered + 1).into());
         }
-        Ok(SequenceStep { position, progress, period })
+        let mut memory = None;
+        if self.level >= levels::SEQUENCE_MEMORY {
+            memory = Some(self.recall_sequence(&position, ledger.minute)?);
+        }
+        Ok(SequenceStep { position, progress, period, memory })
     }
 
     /// Records that a command has its response, and deletes the responses that its client no longer needs.
     pub(super) fn advance_sequence(&mut self, step: SequenceStep) -> Result<(), Fault> {
-        let SequenceStep { position, progress: old, period } = step;
+        let SequenceStep { position, progress: old, period, memory } = step;
+        if let Some(memory) = memory {
+            self.remember_command(&position, memory)?;
+        }
         let SequencePosition { sequence, number, lowest_pending, after, .. } = position;
         debug_assert!(
             after <= Some(old.last_ordered),
