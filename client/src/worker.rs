@@ -7,7 +7,9 @@ use std::time::Duration;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use quorate_guest::__private::{JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON};
+use quorate_guest::__private::{
+    CONFIRMS_CAPABILITY, JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON,
+};
 use quorate_guest::{Error, JobAttempt, JobError, Payload, TypedJobs};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -128,7 +130,10 @@ async fn work<J: Payload, R: Payload, F: Future<Output = Result<R, JobError>>>(
 ) -> Result<(), ConnectError> {
     let name = jobs.__names().0;
     loop {
-        let builder = builder().capability(WORK_ON, name).without_event_queue();
+        let builder = builder()
+            .capability(WORK_ON, name)
+            .capability(CONFIRMS_CAPABILITY, "yes")
+            .without_event_queue();
         let client = tokio::select! {
             client = builder.capability(SLOTS_CAPABILITY, concurrency.to_string()).connect() => client,
             () = &mut stop => return Ok(()),
@@ -197,7 +202,7 @@ async fn attempt<J: Payload, R: Payload, F: Future<Output = Result<R, JobError>>
     payload: Result<J, JobError>,
 ) {
     let (name, id) = (jobs.__names().0, job.id);
-    if !client.__is_due(name, id, job.attempt).await {
+    if !client.__is_due(name, id, job.attempt, job.__is_offer()).await {
         return;
     }
     let renewed = renew(client, name, id, job.lease_seconds);
@@ -225,18 +230,27 @@ async fn renew(client: &Client, name: &'static str, id: u64, lease_seconds: u32)
 }
 
 impl Client {
-    /// Returns false if an attempt need not run. A worker that was blocked for a whole lease gets the job again, and
-    /// then ends it with the result of the earlier attempt.
+    /// Confirms an offer. Returns false if the attempt must not run, because this worker no longer has the job.
     #[doc(hidden)]
-    pub async fn __is_due(&self, jobs: &str, job: u64, attempt: u32) -> bool {
-        attempt == 1
-            || !matches!(
-                self.__report(&mut JobReports::renewal(jobs, job)).await,
-                Err(CallError::Rejected {
-                    rejection: CallRejection::Application { code: Error::NOT_ASSIGNED, .. },
-                    ..
-                })
-            )
+    pub async fn __is_due(&self, jobs: &str, job: u64, attempt: u32, is_offer: bool) -> bool {
+        if is_offer {
+            match self.__report(&mut JobReports::begun(jobs, job)).await {
+                Ok(()) => return true,
+                Err(error) if is_not_assigned(&error) => {
+                    // This fails only if the session has ended, or after a rollback of the module.
+                    let _ = self.__report(&mut JobReports::ready(jobs, job)).await;
+                    return false;
+                }
+                // After a rollback, the module may not know offers.
+                Err(_) => return self.__report(&mut JobReports::renewal(jobs, job)).await.is_ok(),
+            }
+        }
+        if attempt == 1 {
+            return true;
+        }
+        // A worker that was blocked for a whole lease gets the job again, and ends it with its earlier result.
+        let renewed = self.__report(&mut JobReports::renewal(jobs, job)).await;
+        !renewed.is_err_and(|error| is_not_assigned(&error))
     }
 
     /// Sends reports until the module takes one.
@@ -270,6 +284,16 @@ impl Client {
             }
         }
     }
+}
+
+fn is_not_assigned(error: &CallError) -> bool {
+    matches!(
+        error,
+        CallError::Rejected {
+            rejection: CallRejection::Application { code: Error::NOT_ASSIGNED, .. },
+            ..
+        }
+    )
 }
 
 /// Waits for SIGTERM or Ctrl-C.

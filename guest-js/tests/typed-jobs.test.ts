@@ -101,6 +101,35 @@ test("only the worker of a job can report, and only a result of the right type, 
   assert.deepEqual(await sim.query.outcomes(), ["paid 5: r"]);
 });
 
+const CONFIRMING = { "work-on": "charges", "work-confirms": "yes" };
+
+test("an offer that is not confirmed costs no attempt", async () => {
+  const sim = await withCharge();
+  for (let round = 0; round < 6; round++) {
+    const worker = await sim.session(CONFIRMING);
+    assert.match((await sim.query.open()).join(), /^running/);
+    if (round % 2 === 0) await worker.expire();
+    else await sim.advance(6000);
+  }
+  await sim.work(charges, (_, job) => ({ receipt: `${job.attempt}` }));
+  assert.deepEqual(await sim.query.outcomes(), ["paid 5: 1"]);
+});
+
+test("a worker that has missed an offer gets it again, and begins it once", async () => {
+  const sim = await withCharge();
+  const worker = await sim.session(CONFIRMING);
+  const begin = () => worker.send("call", report({ outcome: "begun" }));
+  await sim.advance(20_000);
+  await assert.rejects(begin(), { code: Refusal.NOT_ASSIGNED });
+  await worker.send("call", report({ outcome: "ready" }));
+  assert.ok((await sim.data()).some(([, value]) => value.endsWith('"lost":0,"offers":[1]}')));
+  await begin();
+  await assert.rejects(begin(), { code: Refusal.NOT_ASSIGNED });
+  await worker.expire();
+  await sim.work(charges, (_, job) => ({ receipt: `${job.attempt}` }));
+  assert.deepEqual(await sim.query.outcomes(), ["paid 5: 2"]);
+});
+
 test("the jobs of a version with its own reports go to the new workers", async () => {
   const before = await simulate(old, { module: "payments-old" });
   const worker = await before.session({ bank: "v1" });

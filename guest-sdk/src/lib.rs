@@ -253,5 +253,5 @@ pub mod __private {
     pub use crate::store::row_versions::RowVersions;
     pub use crate::store::schedules::{Cron, Schedule};
     pub use crate::store::typed_jobs::DoneJob;
-    pub use crate::work::{JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON};
+    pub use crate::work::{CONFIRMS_CAPABILITY, JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON};
 }

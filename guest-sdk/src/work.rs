@@ -11,6 +11,8 @@ use serde_json::value::RawValue;
 pub const WORK_ON: &str = "work-on";
 /// Name of the capability with the number of jobs that a worker takes at a time.
 pub const SLOTS_CAPABILITY: &str = "work-slots";
+/// Name of the capability of a worker that confirms each job before it begins. Any value counts.
+pub const CONFIRMS_CAPABILITY: &str = "work-confirms";
 /// Maximum number of jobs that a worker takes at a time.
 pub const SLOTS_MAX: usize = 32;
 /// Maximum length of an error text, in bytes. The rest is cut off.
@@ -41,9 +43,17 @@ pub struct JobAttempt {
     pub attempt: u32,
     /// The worker loses the job if it reports nothing for so many seconds.
     pub lease_seconds: u32,
+    #[serde(default)]
+    offer: bool,
 }
 
 impl JobAttempt {
+    /// Returns true if the worker must confirm the job before it begins.
+    #[doc(hidden)]
+    pub fn __is_offer(&self) -> bool {
+        self.offer
+    }
+
     /// Returns an error after which the job is not tried again.
     #[must_use]
     pub fn give_up(&self, reason: impl Display) -> JobError {
@@ -74,6 +84,10 @@ impl<E: Display> From<E> for JobError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Outcome {
+    /// Confirms an offer.
+    Begun,
+    /// Asks for jobs again, after an offer was taken back.
+    Ready,
     Running,
     Done,
     Failed,
@@ -105,8 +119,21 @@ pub struct JobReports {
 impl JobReports {
     /// Returns the report that renews a lease.
     pub fn renewal(jobs: &str, job: u64) -> Self {
-        let (outcome, error) = (Outcome::Running, String::new());
-        let report = Report { job, outcome, result: None, error, later: false };
+        Self::plain(jobs, job, Outcome::Running)
+    }
+
+    /// Returns the report that confirms an offer.
+    pub fn begun(jobs: &str, job: u64) -> Self {
+        Self::plain(jobs, job, Outcome::Begun)
+    }
+
+    /// Returns the report of a worker whose confirmation was too late.
+    pub fn ready(jobs: &str, job: u64) -> Self {
+        Self::plain(jobs, job, Outcome::Ready)
+    }
+
+    fn plain(jobs: &str, job: u64, outcome: Outcome) -> Self {
+        let report = Report { job, outcome, result: None, error: String::new(), later: false };
         Self { jobs: jobs.to_owned(), report, results: VecDeque::new() }
     }
 

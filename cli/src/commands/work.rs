@@ -20,7 +20,7 @@ use futures::future::{join_all, try_join_all};
 use hyper::Uri;
 use quorate_admin_api::PayloadKind;
 use quorate_client::{CallError, CallRejection, Client, ConnectionState, ServerRequests};
-use quorate_guest::__private::{JobReports, SLOTS_CAPABILITY, WORK_ON};
+use quorate_guest::__private::{CONFIRMS_CAPABILITY, JobReports, SLOTS_CAPABILITY, WORK_ON};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout_at};
@@ -52,7 +52,8 @@ result. If it fails, the job is tried again.
 
 --post sends the payload as a webhook, with the header Idempotency-Key. It is signed as in Standard
 Webhooks, with the secret in QUORATE_WEBHOOK_SECRET. The body of a response with status 2xx is the
-result. After 410 the job has failed, and after any other status it is tried again.
+result. After 410 the job has failed, and after any other status it is tried again, but not before
+the time in the header Retry-After.
 
 In a service with partitions, the worker serves all of them, and --jobs is for each. Job numbers
 repeat among partitions, so CMD also gets QUORATE_JOB_PARTITION.
@@ -89,6 +90,9 @@ pub(crate) struct WorkArgs {
     #[arg(long, value_name = "URL", conflicts_with_all = ["exec", "capabilities"])]
     #[arg(value_parser = webhook::parse_url)]
     post: Option<Uri>,
+    /// Header of each webhook, or @FILE with one on each line; can be repeated
+    #[arg(long = "header", value_name = "NAME: VALUE", requires = "post")]
+    headers: Vec<String>,
     /// Number of jobs that run at the same time, 1 to 32
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=32))]
@@ -131,7 +135,7 @@ enum SessionEnd {
 
 pub(crate) async fn run(args: &WorkArgs, options: &GlobalArgs) -> Result {
     check_capabilities(args)?;
-    let webhook = args.post.clone().map(Webhook::new).transpose()?;
+    let webhook = args.post.clone().map(|url| Webhook::new(url, &args.headers)).transpose()?;
     let clusters = options.clusters()?;
     // Each of them receives every signal.
     let mut signals = clusters.iter().map(|_| Signals::new()).collect::<Result<Vec<_>>>()?;
@@ -221,7 +225,7 @@ async fn open_session(args: &WorkArgs, options: &GlobalArgs) -> Result<Session> 
             builder = builder.capability(name, version);
         }
         if let Some(name) = &args.name {
-            builder = builder.capability(WORK_ON, name);
+            builder = builder.capability(WORK_ON, name).capability(CONFIRMS_CAPABILITY, "yes");
         }
         builder
             .capability(SLOTS_CAPABILITY, args.jobs.to_string())

@@ -48,6 +48,8 @@ const Worker = t.object({
   since: t.uint(),
   /** The number of jobs that the worker has lost since its last report. */
   lost: t.u32(),
+  /** The ones of `jobs` that the worker has not confirmed yet. Absent if it confirms no jobs. */
+  offers: t.array(t.u64()).optional(),
 });
 export type Worker = Infer<typeof Worker>;
 

@@ -1,4 +1,7 @@
 // Gives jobs to workers, and takes them back (docs/build/jobs.md, "Assignment").
+//
+// A worker that confirms its jobs gets each one as an offer. The attempt counts only from the confirmation on, so
+// a dead worker uses up no attempts.
 
 import { byteLength, fromUuid, toUuid, truncate } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
@@ -21,6 +24,8 @@ const ERROR_BYTES_MAX = 1024;
 /** The oldest failed jobs beyond this number are deleted. */
 const FAILED_MAX = 10_000;
 const PAUSE_SECONDS_MAX = 60;
+/** The time in which a worker must confirm an offer. */
+const OFFER_SECONDS = 5;
 /** The capability with the number of jobs that a worker takes at a time. */
 export const SLOTS = "work-slots";
 const SLOTS_MAX = 32;
@@ -52,6 +57,23 @@ export abstract class JobScheduler<J> implements Collection {
     job.worker = null;
     if (session) this.updateWorker(session, (worker) => this.assign(cx, worker, job));
     else this.records.save(job, "waiting");
+  }
+
+  /** Begins the attempt at a job that was offered to its worker. */
+  confirm(job: Job<J>): void {
+    this.updateWorker(fromUuid(job.worker as string), (worker) => {
+      if (!takeOffer(worker, job.id))
+        throw new Refusal(Refusal.NOT_ASSIGNED, `job ${job.id} has begun already`);
+      this.startTimer(job);
+    });
+  }
+
+  /** Gives jobs again to a worker that has missed an offer. */
+  resume(cx: Context): void {
+    this.updateWorker(fromUuid(cx.requireSession()), (worker) => {
+      worker.lost = 0;
+      this.assignWaiting(cx, worker);
+    });
   }
 
   /** Ends an attempt that the worker has reported as failed. */
@@ -103,7 +125,7 @@ export abstract class JobScheduler<J> implements Collection {
     if (running + pausing > 0) setTimer(this.timerKey(RESTART), host.time());
   }
 
-  begin(cx: Context, session: Bytes, list: CapabilityList): boolean {
+  begin(cx: Context, session: Bytes, list: CapabilityList, confirms = false): boolean {
     const capabilities = list
       .filter(([name]) => name !== SLOTS)
       .map(([name, value]) => `${name}=${value}`)
@@ -112,7 +134,9 @@ export abstract class JobScheduler<J> implements Collection {
     const wanted = list.find(([name]) => name === SLOTS)?.[1] ?? "";
     const slots =
       /^\+?\d+$/.test(wanted) && Number(wanted) <= U32_MAX ? Math.min(Number(wanted), SLOTS_MAX) : 1;
-    const worker = { session: toUuid(session), capabilities, slots, jobs: [], since: host.time(), lost: 0 };
+    const since = host.time();
+    const worker: Worker = { session: toUuid(session), capabilities, slots, jobs: [], since, lost: 0 };
+    if (confirms) worker.offers = [];
     this.assignWaiting(cx, worker);
     this.records.replaceWorker(session, undefined, worker);
     return true;
@@ -133,6 +157,10 @@ export abstract class JobScheduler<J> implements Collection {
       }
       const job = this.records.job(worker.jobs.shift() as bigint, budget);
       if (job?.worker !== worker.session) continue;
+      if (takeOffer(worker, job.id)) {
+        this.withdraw(cx, job);
+        continue;
+      }
       // The worker gave the job back on purpose, so this attempt does not count.
       if (isClosedByClient) job.attemptsLeft = Math.min(job.attemptsLeft + 1, U32_MAX);
       this.endAttempt(cx, job, "the session of the worker has ended", false);
@@ -161,7 +189,7 @@ export abstract class JobScheduler<J> implements Collection {
     return true;
   }
 
-  protected abstract send(cx: Context, session: string, job: Job<J>): void;
+  protected abstract send(cx: Context, worker: Worker, job: Job<J>): void;
 
   protected endPause(cx: Context, job: Job<J>): void {
     if (job.attemptsLeft > 0) this.assignOrWait(cx, job);
@@ -195,8 +223,18 @@ export abstract class JobScheduler<J> implements Collection {
     job.worker = worker.session;
     job.attempt++;
     this.records.save(job, "running");
-    this.startTimer(job);
-    this.send(cx, worker.session, job);
+    if (worker.offers) {
+      worker.offers = [...worker.offers, job.id];
+      setTimer(this.timerKey(job.id), host.time() + OFFER_SECONDS * 1_000_000);
+    } else this.startTimer(job);
+    this.send(cx, worker, job);
+  }
+
+  /** Passes on a job that its worker has not begun, as if this worker had never had it. */
+  private withdraw(cx: Context, job: Job<J>): void {
+    cancelTimer(this.timerKey(job.id));
+    job.attempt--;
+    this.assignOrWait(cx, job);
   }
 
   /** Gives waiting jobs to a worker, oldest first, until it has no free slot. */
@@ -226,12 +264,20 @@ export abstract class JobScheduler<J> implements Collection {
 
   /** Takes a job away from a worker that has not reported in time. */
   private endLease(cx: Context, session: Bytes, job: Job<J>): void {
+    let wasOffer = false;
     this.updateWorker(session, (worker) => {
+      wasOffer = takeOffer(worker, job.id);
       leave(worker, job.id);
-      if (++worker.lost === LOST_PER_SLOT_MAX * worker.slots) {
+      // The worker gets no more jobs until it reports.
+      if (wasOffer) worker.lost = LOST_PER_SLOT_MAX * worker.slots;
+      else if (++worker.lost === LOST_PER_SLOT_MAX * worker.slots) {
         console.warn(`${this.name}: session ${worker.session} reports nothing, and gets no more jobs`);
       }
     });
+    if (wasOffer) {
+      this.withdraw(cx, job);
+      return;
+    }
     this.endAttempt(cx, job, "the worker did not report in time", false);
     this.updateWorker(session, (worker) => this.assignWaiting(cx, worker));
     this.report(cx, job);
@@ -270,5 +316,13 @@ export abstract class JobScheduler<J> implements Collection {
 
 function leave(worker: Worker, id: bigint): void {
   worker.jobs = worker.jobs.filter((other) => other !== id);
+  takeOffer(worker, id);
   worker.since = host.time();
+}
+
+/** Removes a job from the offers of a worker. Returns false if it was not among them. */
+function takeOffer(worker: Worker, id: bigint): boolean {
+  if (!worker.offers?.includes(id)) return false;
+  worker.offers = worker.offers.filter((other) => other !== id);
+  return true;
 }

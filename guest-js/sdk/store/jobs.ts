@@ -8,7 +8,7 @@ import { type RequestOptions, type Requests, requests } from "../requests.ts";
 import type { AnyType } from "../types/type.ts";
 import { type Job, jobType } from "./job.ts";
 import { type JobLimits, JobList } from "./job-list.ts";
-import { JobRecords } from "./job-records.ts";
+import { JobRecords, type Worker } from "./job-records.ts";
 import { CAPABILITY_BYTES_MAX, type FailureHandler, JobScheduler } from "./job-scheduler.ts";
 import { atomically } from "./store.ts";
 import { TypedJobs, type TypedJobsOptions } from "./typed-jobs.ts";
@@ -32,7 +32,7 @@ export class Jobs<J> extends JobList<J> {
     const type = jobType(payload);
     const sent = requests(type, options);
     class Scheduler extends JobScheduler<J> {
-      protected send(cx: Context, session: string, job: Job<J>): void {
+      protected send(cx: Context, { session }: Worker, job: Job<J>): void {
         sent.send(cx, session, job);
       }
     }

@@ -14,13 +14,15 @@ import { type AnyType, encodeJson, type Infer } from "../types/type.ts";
 import { type Values, valuesOf } from "./collection.ts";
 import { type Job, jobType } from "./job.ts";
 import { type JobLimits, JobList } from "./job-list.ts";
-import { idKey, JobRecords, KEY, RESULT } from "./job-records.ts";
+import { idKey, JobRecords, KEY, RESULT, type Worker } from "./job-records.ts";
 import { type FailureHandler, JobScheduler, SLOTS } from "./job-scheduler.ts";
 import type { CapabilityList } from "./session-hooks.ts";
 import { put } from "./store.ts";
 
 /** The capability with the name of the jobs that a session wants. */
 export const WORK_ON = "work-on";
+/** The capability of a worker that confirms each job before it begins. Any value counts. */
+const CONFIRMS = "work-confirms";
 
 export interface TypedJobsOptions<J, R> extends JobLimits {
   /** The type of the worker's result. Without it, the result is ignored. */
@@ -36,7 +38,7 @@ export interface TypedJobsOptions<J, R> extends JobLimits {
 
 const Report = t.object({
   job: t.u64(),
-  outcome: t.enum("running", "done", "failed", "given-up"),
+  outcome: t.enum("begun", "ready", "running", "done", "failed", "given-up"),
   result: t.json().optional(),
   error: t.string().optional(),
   later: t.boolean().optional(),
@@ -60,7 +62,8 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
 
   constructor(records: JobRecords<J>, payload: AnyType<J>, options: TypedJobsOptions<J, R>) {
     super(records, options.onFailed);
-    const fields = { id: t.u64(), key: t.string(), attempt: t.u32(), leaseSeconds: t.u32(), payload };
+    const offer = t.boolean().optional();
+    const fields = { id: t.u64(), key: t.string(), attempt: t.u32(), leaseSeconds: t.u32(), offer, payload };
     this.options = options;
     this.request = object({ [tagOf(this.name)]: object(fields, kebabCase) });
     this.results = valuesOf(this.name, options.returns ?? (t.json() as AnyType as AnyType<R>));
@@ -79,8 +82,13 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
 
   /** Handles a report. A worker repeats a refused one with `later`, which runs no function of the module. */
   take(cx: Context, { job: id, outcome, result, error = "", later }: Infer<typeof Report>): void {
+    if (outcome === "ready") {
+      this.resume(cx);
+      return;
+    }
     const job = this.assigned(cx, id);
-    if (outcome === "running") this.startTimer(job);
+    if (outcome === "begun") this.confirm(job);
+    else if (outcome === "running") this.startTimer(job);
     else if (outcome === "done") {
       const value = this.options.returns?.read(result) as R;
       if (value === BAD) throw malformedPayload("result", reason());
@@ -104,7 +112,8 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
       throw new Refusal(Refusal.FORBIDDEN, `only the client ${worker} may work on ${this.name}`);
     }
     const own = list.filter(([name]) => name === WORK_ON || name === SLOTS);
-    return super.begin(cx, session, own);
+    const confirms = list.some(([name]) => name === CONFIRMS);
+    return super.begin(cx, session, own, confirms);
   }
 
   override checkEntry(key: Bytes, value: Bytes): void {
@@ -113,9 +122,10 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     else if (kind !== KEY) super.checkEntry(key, value);
   }
 
-  protected send(_cx: Context, session: string, { id, attempt, leaseSeconds, payload }: Job<J>): void {
-    const job = { id, key: this.ensureKey(id), attempt, leaseSeconds, payload };
-    sendRequest([session], encodeJson(this.request, { [tagOf(this.name)]: job }, "the job"));
+  protected send(_cx: Context, worker: Worker, { id, attempt, leaseSeconds, payload }: Job<J>): void {
+    const offer = worker.offers ? true : undefined;
+    const job = { id, key: this.ensureKey(id), attempt, leaseSeconds, offer, payload };
+    sendRequest([worker.session], encodeJson(this.request, { [tagOf(this.name)]: job }, "the job"));
   }
 
   protected override endPause(cx: Context, job: Job<J>): void {

@@ -54,6 +54,9 @@ pub(super) struct Worker {
     pub(super) since: Timestamp,
     /// Number of jobs that the worker has lost since its last report.
     pub(super) lost: u32,
+    /// The ones of `jobs` that the worker has not confirmed yet. `None` if it confirms no jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) offers: Option<Vec<u64>>,
 }
 
 impl JobTotals {
@@ -99,7 +102,15 @@ impl Worker {
 
     pub(super) fn leave(&mut self, job: u64, now: Timestamp) {
         self.jobs.retain(|other| *other != job);
+        self.take_offer(job);
         self.since = now;
+    }
+
+    /// Removes a job from the offers. Returns false if it was not among them.
+    pub(super) fn take_offer(&mut self, job: u64) -> bool {
+        let Some(offers) = &mut self.offers else { return false };
+        let position = offers.iter().position(|other| *other == job);
+        position.map(|position| offers.remove(position)).is_some()
     }
 
     /// Returns the keys of a free worker. Empty if the worker is not free.

@@ -1,4 +1,7 @@
-//! Gives jobs to workers, and takes them back (docs/call/work-queue.md, "Assignment").
+//! Gives jobs to workers, and takes them back (docs/build/jobs.md, "Assignment").
+//!
+//! A worker that confirms its jobs gets each one as an *offer*. The attempt counts only from the confirmation on, so
+//! a dead worker uses up no attempts.
 
 use std::time::Duration;
 
@@ -34,10 +37,12 @@ pub(super) const CAPABILITY_BYTES_MAX: usize = 256;
 const FAILED_MAX: u64 = 10_000;
 /// Maximum pause before a failed job is tried again, in seconds.
 const PAUSE_SECONDS_MAX: u64 = 60;
+/// Time in which a worker must confirm an offer.
+const OFFER_TIME: Duration = Duration::from_secs(5);
 
 /// A collection of jobs, which decides the form of its requests.
 pub(super) trait Delivery<J, M: Module> {
-    fn send(&self, cx: &mut Context<'_, M>, session: SessionId, job: Job<J>) -> Result<()>;
+    fn send(&self, cx: &mut Context<'_, M>, worker: &Worker, job: Job<J>) -> Result<()>;
 }
 
 /// Works on one collection, during one operation.
@@ -112,6 +117,26 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         }
     }
 
+    /// Begins the attempt at a job that was offered to the worker `session`.
+    pub(super) fn confirm(&mut self, session: SessionId, job: &Job<J>) -> Result<()> {
+        self.update_worker(session, |this, worker| {
+            if !worker.take_offer(job.id) {
+                let text = format!("job {} has begun already", job.id);
+                return Err(Error::reserved(Error::NOT_ASSIGNED, text));
+            }
+            this.start_timer(job);
+            Ok(())
+        })
+    }
+
+    /// Gives jobs again to a worker that has missed an offer.
+    pub(super) fn resume(&mut self, session: SessionId) -> Result<()> {
+        self.update_worker(session, |this, worker| {
+            worker.lost = 0;
+            this.assign_waiting(worker)
+        })
+    }
+
     /// Ends an attempt that the worker `session` has reported as failed.
     pub(super) fn fail(&mut self, session: SessionId, job: Job<J>, error: &str) -> Result<()> {
         let id = job.id;
@@ -148,6 +173,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         &mut self,
         session: SessionId,
         capabilities: &Capabilities,
+        confirms: bool,
     ) -> Result<bool> {
         let slots = capabilities.get(SLOTS_CAPABILITY).and_then(|slots| slots.parse().ok());
         let capabilities: Vec<String> = capabilities
@@ -160,7 +186,9 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
             return Ok(false);
         }
         let (slots, since) = (slots.unwrap_or(1).min(SLOTS_MAX), self.cx.time());
-        let mut worker = Worker { session, capabilities, slots, jobs: Vec::new(), since, lost: 0 };
+        let offers = if confirms { Some(Vec::new()) } else { None };
+        let mut worker =
+            Worker { session, capabilities, slots, jobs: Vec::new(), since, lost: 0, offers };
         self.assign_waiting(&mut worker)?;
         self.records.replace_worker(self.cx, None, Some(&worker))?;
         Ok(true)
@@ -182,6 +210,10 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
             }
             let job = self.records.load(self.cx, worker.jobs.remove(0), &mut budget)?;
             let Some(mut job) = job.filter(|job| job.worker == Some(session)) else { continue };
+            if worker.take_offer(job.id) {
+                self.withdraw(job)?;
+                continue;
+            }
             if reason == SessionEnd::ClosedByClient {
                 // The worker gave the job back on purpose, so this attempt does not count.
                 job.attempts_left = job.attempts_left.saturating_add(1);
@@ -224,8 +256,21 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         job.worker = Some(worker.session);
         job.attempt += 1;
         self.records.save(self.cx, &mut job, JobState::Running)?;
-        self.start_timer(&job);
-        self.delivery.send(self.cx, worker.session, job)
+        match &mut worker.offers {
+            Some(offers) => {
+                offers.push(job.id);
+                self.set_timer(job.id, OFFER_TIME);
+            }
+            None => self.start_timer(&job),
+        }
+        self.delivery.send(self.cx, worker, job)
+    }
+
+    /// Passes on a job that its worker has not begun, as if this worker had never had it.
+    fn withdraw(&mut self, mut job: Job<J>) -> Result<()> {
+        self.timers().cancel(self.cx, &job.id);
+        job.attempt -= 1;
+        self.assign_or_wait(job)
     }
 
     /// Gives waiting jobs to a worker, oldest first, until it has no free slot.
@@ -258,8 +303,15 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
 
     /// Takes a job away from a worker that has not reported in time.
     fn end_lease(&mut self, session: SessionId, job: Job<J>) -> Result<()> {
+        let mut was_offer = false;
         self.update_worker(session, |Self { records, cx, .. }, worker| {
+            was_offer = worker.take_offer(job.id);
             worker.leave(job.id, cx.time());
+            if was_offer {
+                // The worker gets no more jobs until it reports.
+                worker.lost = worker.lost_max();
+                return Ok(());
+            }
             worker.lost += 1;
             if worker.lost == worker.lost_max() {
                 let name = records.name.0;
@@ -271,6 +323,9 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
             }
             Ok(())
         })?;
+        if was_offer {
+            return self.withdraw(job);
+        }
         let failed = self.end_attempt(job, "the worker did not report in time", false)?;
         self.update_worker(session, Self::assign_waiting)?;
         self.report(failed)

@@ -12,7 +12,7 @@ use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::Map;
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
-use crate::store::job_records::{FAILED, JOB, JobRecords, ids_after};
+use crate::store::job_records::{FAILED, JOB, JobRecords, Worker, ids_after};
 use crate::store::job_scheduler::{CAPABILITY_BYTES_MAX, Delivery, JobScheduler};
 use crate::store::migration::each_entry;
 use crate::store::session_hooks::check_listed;
@@ -294,8 +294,8 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
 }
 
 impl<J, M: Module<Request: From<Job<J>>>> Delivery<J, M> for Jobs<J> {
-    fn send(&self, cx: &mut Context<'_, M>, session: SessionId, job: Job<J>) -> Result<()> {
-        cx.send(session, &job.into())
+    fn send(&self, cx: &mut Context<'_, M>, worker: &Worker, job: Job<J>) -> Result<()> {
+        cx.send(worker.session, &job.into())
     }
 }
 
@@ -332,7 +332,7 @@ where
         session: SessionId,
         capabilities: &Capabilities,
     ) -> Result<bool> {
-        self.scheduler(cx).begin(session, capabilities)
+        self.scheduler(cx).begin(session, capabilities, false)
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) -> Result<bool> {

@@ -20,13 +20,14 @@ use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
-use crate::store::job_records::{JOB, JobRecords, KEY, RESULT};
+use crate::store::job_records::{JOB, JobRecords, KEY, RESULT, Worker};
 use crate::store::job_scheduler::{Delivery, JobScheduler};
 use crate::store::session_hooks::check_listed;
 use crate::store::stored::Stored;
 use crate::store::{Collection, Job, Jobs, Map, handle};
 use crate::work::{
-    self, JobAttempt, JobError, JobReports, Outcome, Report, SLOTS_CAPABILITY, WORK_ON,
+    self, CONFIRMS_CAPABILITY, JobAttempt, JobError, JobReports, Outcome, Report, SLOTS_CAPABILITY,
+    WORK_ON,
 };
 use crate::{Json, log, wire};
 
@@ -240,13 +241,15 @@ impl<J, R> Deref for TypedJobs<J, R> {
 }
 
 impl<J: Payload, R, M: Module> Delivery<J, M> for TypedJobs<J, R> {
-    fn send(&self, cx: &mut Context<'_, M>, session: SessionId, job: Job<J>) -> Result<()> {
+    fn send(&self, cx: &mut Context<'_, M>, worker: &Worker, job: Job<J>) -> Result<()> {
         let (Job { id, attempt, lease_seconds, .. }, key) = (&job, self.ensure_key(cx, job.id)?);
+        let offer = if worker.offers.is_some() { r#""offer":true,"# } else { "" };
         let head = format!(
-            r#"{{"id":{id},"key":"{key}","attempt":{attempt},"lease-seconds":{lease_seconds},"payload":"#
+            r#"{{"id":{id},"key":"{key}","attempt":{attempt},"lease-seconds":{lease_seconds},{offer}"payload":"#
         );
         let json = [head.as_bytes(), &to_json(&job.payload)?, b"}"].concat();
-        cx.host().emit(&wire::request_effect(&[session], &work::tagged(self.own_name(), &json)));
+        let request = work::tagged(self.own_name(), &json);
+        cx.host().emit(&wire::request_effect(&[worker.session], &request));
         Ok(())
     }
 }
@@ -255,8 +258,14 @@ impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
     fn take_report(&self, cx: &mut Context<'_, M>, json: &[u8]) -> Result<()> {
         let Report { job: id, outcome, result, error, later } =
             from_json(json).map_err(|malformed| Error::malformed_payload("report", &malformed))?;
-        let (mut job, session) = (self.assigned(cx, id)?, cx.require_session()?);
+        let session = cx.require_session()?;
+        if outcome == Outcome::Ready {
+            return self.scheduler(cx).resume(session);
+        }
+        let mut job = self.assigned(cx, id)?;
         match outcome {
+            Outcome::Ready => unreachable!("this report is about no job"),
+            Outcome::Begun => return self.scheduler(cx).confirm(session, &job),
             Outcome::Running => {
                 self.scheduler(cx).start_timer(&job);
                 return Ok(());
@@ -347,7 +356,7 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
         }
         let mut own = capabilities.clone();
         own.retain(|key, _| key == WORK_ON || key == SLOTS_CAPABILITY);
-        self.scheduler(cx).begin(session, &own)
+        self.scheduler(cx).begin(session, &own, capabilities.contains_key(CONFIRMS_CAPABILITY))
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) -> Result<bool> {

@@ -209,3 +209,43 @@ fn jobs_of_a_version_with_its_own_reports_go_to_the_new_workers() {
     assert_eq!(sim.work_on(&CHARGES, pay), Ok(3));
     assert_eq!(sim.outcomes().unwrap(), ["paid 1: r", "paid 2: r", "paid 3: r"]);
 }
+
+const CONFIRMING: [(&str, &str); 2] = [("work-on", "charges"), ("work-confirms", "yes")];
+const BEGUN: &[u8] = br#"{"quorate.jobs.charges":{"job":1,"outcome":"begun"}}"#;
+
+#[test]
+fn offer_that_is_not_confirmed_costs_no_attempt() {
+    let mut sim = with_charge();
+    for round in 0..6 {
+        let worker = sim.session(&CONFIRMING);
+        assert_eq!(sim.requests_bytes(worker).len(), 1);
+        if round % 2 == 0 {
+            sim.expire(worker);
+        } else {
+            sim.advance(Duration::from_secs(6));
+        }
+    }
+    let receipt = |_, job: JobAttempt| Ok(Paid { receipt: job.attempt.to_string() });
+    assert_eq!(sim.work_on(&CHARGES, receipt), Ok(1));
+    assert_eq!(sim.outcomes().unwrap(), ["paid 5: 1"]);
+}
+
+#[test]
+fn worker_that_missed_an_offer_gets_it_again_and_begins_it_once() {
+    let mut sim = with_charge();
+    let worker = sim.session(&CONFIRMING);
+    sim.advance(Duration::from_secs(20));
+    assert_eq!(sim.requests_bytes(worker).len(), 1);
+    assert_eq!(sim.call_bytes(worker, BEGUN).unwrap_err().code(), Some(Error::NOT_ASSIGNED));
+    sim.call_bytes(worker, br#"{"quorate.jobs.charges":{"job":1,"outcome":"ready"}}"#).unwrap();
+    let request = String::from_utf8(sim.requests_bytes(worker).pop().unwrap().payload).unwrap();
+    assert!(request.contains(r#""attempt":1,"lease-seconds":3,"offer":true,"#), "{request}");
+    let is_offer = |value: &Vec<u8>| value.ends_with(br#""lost":0,"offers":[1]}"#);
+    assert!(sim.state().values().any(is_offer));
+    sim.call_bytes(worker, BEGUN).unwrap();
+    assert_eq!(sim.call_bytes(worker, BEGUN).unwrap_err().code(), Some(Error::NOT_ASSIGNED));
+    sim.expire(worker);
+    let receipt = |_, job: JobAttempt| Ok(Paid { receipt: job.attempt.to_string() });
+    assert_eq!(sim.work_on(&CHARGES, receipt), Ok(1));
+    assert_eq!(sim.outcomes().unwrap(), ["paid 5: 2"]);
+}

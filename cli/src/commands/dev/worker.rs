@@ -24,20 +24,7 @@ use crate::typescript::NODE;
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const EXTENSIONS: &[&str] = &["ts", "mts", "js", "mjs", "py", "rs", "sh"];
 /// Node.js 20 cannot run TypeScript, so the esbuild of the project converts it.
-const BUNDLE_AND_RUN: &str = r#"
-const outfile = require("node:path").resolve("target/worker.mjs");
-const options = { bundle: true, packages: "external", platform: "node", format: "esm", sourcemap: "inline" };
-try {
-  // The workers of all partitions write this file at once.
-  const own = `${outfile}.${process.pid}`;
-  require("esbuild").buildSync({ ...options, entryPoints: [process.argv[1]], outfile: own });
-  require("node:fs").renameSync(own, outfile);
-} catch (error) {
-  if (!error.errors) console.error("a worker in TypeScript needs the package esbuild:", error.message);
-  process.exit(1);
-}
-import(require("node:url").pathToFileURL(outfile));
-"#;
+const BUNDLE_AND_RUN: &str = include_str!("worker.cjs");
 
 /// The main file of the worker, followed by the generated clients. Empty without a worker.
 #[derive(Default)]

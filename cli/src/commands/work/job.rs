@@ -50,6 +50,9 @@ pub(super) struct Job {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<String>,
     lease_seconds: u32,
+    /// The worker must confirm the job before it begins.
+    #[serde(default, skip_serializing)]
+    offer: bool,
     /// As the module wrote it. A `Value` would round long integers.
     pub(super) payload: Box<RawValue>,
     #[serde(skip)]
@@ -190,7 +193,7 @@ impl JobRunner {
 
     async fn run_to_outcome(&self, job: &Job) -> Result<(JobOutcome, Option<String>)> {
         if let Some(name) = &self.name
-            && !self.client.__is_due(name, job.id, job.attempt).await
+            && !self.client.__is_due(name, job.id, job.attempt, job.offer).await
         {
             return Ok((JobOutcome::Late, None));
         }
@@ -203,7 +206,7 @@ impl JobRunner {
                 CommandResult::Succeeded(String::new())
             }
             (_, Some(webhook)) => tokio::select! {
-                result = webhook.post(job) => result,
+                result = webhook.post(job, self.stopped.clone()) => result,
                 () = self.renew_lease(job) => return Ok((JobOutcome::Late, None)),
             },
             (Some(exec), _) => tokio::select! {
