@@ -1,10 +1,12 @@
 //! Runs clients that `quorate generate` writes.
 
 mod connections;
+mod faults;
 mod live;
 mod nginx;
 mod partitions;
 mod project;
+mod proxies;
 mod random;
 mod released;
 mod repeats;

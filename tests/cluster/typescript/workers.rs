@@ -2,10 +2,12 @@
 //!
 //! The amount of a charge tells a worker what to do: 1 succeeds, 2 fails once, 3 is given up, and 4 takes longer
 //! than its lease. 5 blocks the whole worker for that long, and 6 fails with something that is no usual error.
+//! At 7, the receiver of webhooks asks for a pause.
 
 use std::process::Command;
+use std::sync::OnceLock;
 use std::sync::mpsc::Receiver;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -119,6 +121,7 @@ async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
     let signed = format!("{}.{}.{body}", header("webhook-id"), header("webhook-timestamp"));
     let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &SECRET), signed.as_bytes());
     assert_eq!(header("webhook-signature"), format!("v1,{}", STANDARD.encode(signature)));
+    assert_eq!(header("authorization"), "Bearer shop");
     keys.lock().unwrap().push(key.to_owned());
     let attempt = keys.lock().unwrap().iter().filter(|other| *other == key).count();
     let payload: Value = serde_json::from_str(&body).unwrap();
@@ -136,6 +139,14 @@ async fn receive(stream: TcpStream, keys: &std::sync::Mutex<Vec<String>>) {
     let amount = payload["amount"].as_u64().unwrap();
     if amount == 4 {
         tokio::time::sleep(SLOW).await;
+    }
+    if amount == 7 {
+        // The pause is longer than the lease, and than the backoff.
+        static BUSY_SINCE: OnceLock<Instant> = OnceLock::new();
+        if BUSY_SINCE.get_or_init(Instant::now).elapsed() < SLOW {
+            let busy = "HTTP/1.1 429 \r\nretry-after: 4\r\ncontent-length: 0\r\n\r\n";
+            return stream.write_all(busy.as_bytes()).await.unwrap();
+        }
     }
     let (status, body) = match (amount, attempt) {
         (2, 1) => (503, "down".to_owned()),
@@ -277,10 +288,11 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
     rust.task.await.unwrap();
 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}/hook", listener.local_addr().unwrap());
+    let url = format!("http://{}?shop=1", listener.local_addr().unwrap());
     let work = |name| {
         let mut work =
             project.quorate(&["work", name, "--post", &url, "--endpoints", &endpoints[0]]);
+        work.args(["--header", "Authorization: Bearer shop"]);
         work.env("QUORATE_WEBHOOK_SECRET", format!("whsec_{}", STANDARD.encode(SECRET)));
         work
     };
@@ -296,6 +308,8 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
     let checks = async {
         check_results(client, "failed: status 410: declined").await;
         check_renewal(client).await;
+        let last = charge(client, 7).await;
+        assert_eq!(outcomes(client, last).await[last - 1], "paid 7: attempt 2");
         check_ignored_output(client, work("mails"), &["binary", "long", "too long", "cut"]).await;
     };
     tokio::select! {
@@ -304,6 +318,62 @@ async fn workers_renew_leases_and_finish_their_jobs_and_webhooks_end_each_job_on
     }
     let exec = project.quorate(&["work", "mails", "--exec", "sh", "--endpoints", &endpoints[0]]);
     check_ignored_output(client, exec, &[r"printf '\377'", "head -c 2000000 /dev/zero"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak"]
+async fn jobs_of_silent_and_dead_workers_go_to_others_and_only_begun_attempts_count() {
+    // Neither a lease nor the timeout of a session ends within the time of `wait_for`.
+    let payments = Payments::start(&MODULE.replace("leaseSeconds: 3,", "leaseSeconds: 600,")).await;
+    let Payments { lines, project, endpoints, url, client, .. } = &payments;
+    payments.replace_worker();
+    wait_for_line(lines, "worker version 2");
+    project.write("worker/other.ts", WORKER);
+    let bundle = "require('esbuild').buildSync({ entryPoints: ['worker/other.ts'], bundle: true, \
+                  format: 'esm', outfile: 'other.mjs' })";
+    quorate_tests::succeed(project.command("node").args(["--input-type=commonjs", "-e", bundle]));
+    let mut typescript = project.command("node");
+    typescript.arg("other.mjs").env("QUORATE_URL", url);
+    let mut python = project.command("python3");
+    python.args(["main.py", url]);
+    let script =
+        r#"grep -q 4 && touch began && sleep 4; echo "{\"receipt\":\"attempt $QUORATE_ATTEMPT\"}""#;
+    let mut program = project.quorate(&["work", "charges", "--exec", script]);
+    program.args(["--endpoints", &endpoints[0], "--session-timeout", "10m"]);
+
+    let job_is = async |state: &str| {
+        let has_state = async || {
+            let open = client.query_bytes(br#""open""#.to_vec()).await.unwrap().answer;
+            String::from_utf8(open).unwrap().contains(state).then_some(())
+        };
+        wait_for(&format!("the job is {state}"), has_state).await.unwrap();
+    };
+    for command in [typescript, python, program] {
+        let (worker, lines) = Process::with_log(command);
+        let last = charge(client, 1).await;
+        outcomes(client, last).await;
+
+        worker.signal(Signal::STOP);
+        let last = charge(client, 1).await;
+        job_is("waiting").await;
+        worker.signal(Signal::CONT);
+        assert_eq!(outcomes(client, last).await[last - 1], "paid 1: attempt 1");
+
+        // The worker dies in the middle of one job. The next one is submitted after its death.
+        charge(client, 4).await;
+        let has_begun = async || {
+            let has_line = lines.try_iter().any(|line| line.ends_with("began 4"));
+            (has_line || project.path("began").exists()).then_some(())
+        };
+        wait_for("the job has begun", has_begun).await.unwrap();
+        worker.signal(Signal::KILL);
+        let last = charge(client, 1).await;
+        let rust = payments.rust_worker();
+        let expected = ["paid 4: attempt 2", "paid 1: attempt 1"];
+        assert_eq!(outcomes(client, last).await[last - 2..], expected);
+        rust.stop.send(()).unwrap();
+        rust.task.await.unwrap();
+    }
 }
 
 /// Mails have no result, so each is done at its first attempt, whatever the output is.

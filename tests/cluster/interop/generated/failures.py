@@ -11,7 +11,7 @@ for urls, key, expected in [
     ([closed], "used-before", "timeout unknown"),
     ([proxy], None, "timeout unknown"),
     ([silent], None, "timeout unknown"),
-    ([busy, refusing], None, "invalid-payload no"),
+    ([busy, refusing], None, "invalid-payload unknown"),
     ([proxy, refusing], None, "invalid-payload unknown"),
     ([refusing], "used-before", "invalid-payload unknown"),
 ]:

@@ -16,7 +16,8 @@ async function main(): Promise<void> {
     [failure([closed, refusing], patient), "invalid-payload no"],
     [failure([closed], { key: "used-before" }), "timeout unknown"],
     [failure([proxy]), "timeout unknown"],
-    [failure([busy, refusing], patient), "invalid-payload no"],
+    // A proxy may have sent the request to another node before.
+    [failure([busy, refusing], patient), "invalid-payload unknown"],
     [failure([proxy, refusing], patient), "invalid-payload unknown"],
     [failure([refusing], { key: "used-before", ...patient }), "invalid-payload unknown"],
     [failure([silent], { signal: AbortSignal.timeout(100), ...patient }), "aborted unknown"],

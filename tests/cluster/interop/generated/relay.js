@@ -37,7 +37,7 @@ async function relay(url, fate) {
   return `http://127.0.0.1:${server.address().port}`;
 }
 
-module.exports = { relay };
+module.exports = { relay, seeded };
 
 // As a program, it takes a seed and the URLs of nodes, and prints the URLs of faulty relays in one line.
 if (require.main === module) {

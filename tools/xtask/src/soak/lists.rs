@@ -11,6 +11,7 @@ pub(super) const CI: &[&str] = &[
     "typescript::row_upgrades::model::",
     // Generated clients: their model, their values, and programs that were written for released clients.
     "interop::generated::live::clients_agree_with_a_model",
+    "interop::generated::faults::",
     "interop::generated::values::clients_of_random_schemas",
     "interop::generated::values::programs_for_released_clients",
     "interop::generated::released::",

@@ -158,13 +158,14 @@ async def _async_repeat(
 ) -> _Result:
     """`attempt` limits its time, and returns a status, and a result or the body of an error."""
     while True:
-        if _builtins.callable(call.link.token):
+        call.begin_attempt()
+        if call.needs_token and _builtins.callable(call.link.token):
             with call.asking_for_token():
                 token = call.link.token()
                 if isinstance(token, abc.Awaitable):
-                    async with asyncio.timeout(call.time_limit):
+                    async with asyncio.timeout(call.time_left):
                         token = await token
-                call.authorize(token)
+            call.authorize(token)
         try:
             status, result = await attempt(call)
         except _CONNECTION_ERRORS as error:
@@ -197,7 +198,7 @@ async def _async_open(call: _Call) -> _AsyncResponse:
 async def _async_requests(
     link: _Link, command: object, *, owns_session: bool
 ) -> abc.AsyncGenerator[Any, None]:
-    last = ""
+    last = link.worker_position
     try:
         while not link.is_closed:
             call, before = link.stream(last), last
@@ -209,7 +210,7 @@ async def _async_requests(
                     command = None
                 async for last, request in _AsyncEvents(link, response, _EventParser(_request_of)):
                     yield request
-                    if int(last.rpartition(".")[2]) % link.acknowledges_every:
+                    if not link.must_acknowledge(last):
                         continue
                     try:
                         await _async_exchange(link.acknowledgement(call, last))

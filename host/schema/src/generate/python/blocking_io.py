@@ -27,9 +27,11 @@ from .streams import SILENCE_MAX, _EventParser, _request_of, _Result
 def _repeat(call: _Call, attempt: abc.Callable[[_Call], tuple[int, bytes | _Result]]) -> _Result:
     """`attempt` returns a status, and the result of a success or the body of an error."""
     while True:
-        if _builtins.callable(call.link.token):
+        call.begin_attempt()
+        if call.needs_token and _builtins.callable(call.link.token):
             with call.asking_for_token():
-                call.authorize(call.link.token())
+                token = call.link.token()
+            call.authorize(token)
         try:
             status, result = attempt(call)
         except _CONNECTION_ERRORS as error:
@@ -78,10 +80,14 @@ def _of_process(link: _Link, name: str, make: abc.Callable[[], object]) -> Any:
 def _post(call: _Call, request: _HttpRequest) -> tuple[int, bytes]:
     """Returns the status and the body of the response."""
     node: _KeptConnections = _of_process(call.link, call.url, lambda: _KeptConnections(request))
+    began = time.monotonic()
     with node.response(request, call.time_limit) as response:
         request.answered(response.status, response.headers.get)
         call.retry_after = response.headers["retry-after"]
-        return response.status, response.read()
+        body = response.read()
+    if response.status == 200:
+        call.link.answered_after(time.monotonic() - began)
+    return response.status, body
 
 
 def _open(request: _HttpRequest, time_limit: float) -> http.client.HTTPResponse:
@@ -152,9 +158,10 @@ def _is_silent(connection: socket.socket) -> bool:
 @contextlib.contextmanager
 def _stream(call: _Call) -> abc.Iterator[http.client.HTTPResponse]:
     def attempt(call: _Call) -> tuple[int, bytes | http.client.HTTPResponse]:
-        # The limit also holds for each read of the stream.
-        response = _open(call.alone(), SILENCE_MAX)
+        response = _open(call.alone(), SILENCE_MAX if call.is_patient else call.time_limit)
         if response.status < 300:
+            # The limit also holds for each read, and urllib has no public way to change it.
+            cast("Any", response.fp).raw._sock.settimeout(SILENCE_MAX)
             return response.status, response
         with response:
             return response.status, response.read()

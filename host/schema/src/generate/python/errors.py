@@ -34,6 +34,10 @@ class _NotSentError(OSError):
     """An attempt that no node has run."""
 
 
+class _OverdueError(OSError):
+    """An attempt whose node has been silent for too long. Its request goes on."""
+
+
 #: The classes of the module's named errors, by code.
 _ERRORS: dict[int, Any] = {}
 

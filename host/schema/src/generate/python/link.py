@@ -1,4 +1,11 @@
 # Calls and sessions: the rules of the API, without input and output.
+#
+# A call begins with `applied = "no"`. That becomes "unknown" with the first attempt that may have
+# taken effect, and never changes back. Each failed attempt ends the call, or is followed by a
+# backoff and an attempt at the next node. No attempt follows after the deadline.
+#
+# A link has no session until its first stream. The session then outlasts any number of connections.
+# Once the link is closed, the next loop of requests begins a new session.
 
 from __future__ import annotations
 
@@ -19,14 +26,24 @@ from typing import Any
 
 from .blocking_io import _close_in_process
 from .environment import _TlsContext
-from .errors import QuorateError, _error_of, _NotSentError
+from .errors import QuorateError, _error_of, _NotSentError, _OverdueError
 from .shapes import ABSENT, _sent
 from .streams import SILENCE_MAX
+from .tokens import _may_replace
 
 _Token = str | abc.Callable[[], str | abc.Awaitable[str | None] | None] | None
 
+#: No node takes more. On a slow network, its refusal would come too late.
+_BODY_BYTES_MAX = 4 << 20
 #: Time limit for closing a session, in seconds.
 _CLOSE_TIME_MAX = 3.0
+#: Time after which a client tries the next node, in seconds. An election takes as long.
+_PATIENCE = 2.0
+_BACKOFF_MAX = 0.5
+#: A slow network sends so many bytes in a second.
+_SLOW_UPLOAD_RATE = 50_000
+#: An acknowledgement is an entry of the log, and covers all earlier requests. A node sends 10 ahead.
+_WORKER_ACKNOWLEDGES_EVERY = 5
 #: Number of connections to a node that stay open for later calls.
 _IDLE_CONNECTIONS_MAX = 16
 _STREAM = "/v1/stream?ack=client"
@@ -59,8 +76,13 @@ class _Link:
         #: Sequences, queues and idle connections. Each belongs to a process or an event loop.
         self.local: dict[tuple[object, str], Any] = {}
         self.is_closed = False
-        #: An acknowledgement covers all earlier requests, so a worker sends only some.
-        self.acknowledges_every = 1
+        #: True if the session is that of a worker for typed jobs.
+        self.is_worker = False
+        #: Id of the last event that the worker has taken. Its next loop goes on from there.
+        self.worker_position = ""
+        #: Duration of the last call that succeeded, and the time of its end.
+        self._last_duration = 0.0
+        self._last_success = 0.0
         #: Breaks the connection of the stream.
         self.disconnect: abc.Callable[[], object] | None = None
         self._at_exit: weakref.finalize[Any, _Link] | None = None
@@ -101,19 +123,42 @@ class _Link:
         """Tells if a node takes several calls in one request."""
         return time.monotonic() >= self.alone_until.get(url, 0.0)
 
+    def answered_after(self, seconds: float) -> None:
+        self._last_duration, self._last_success = seconds, time.monotonic()
+
+    def patience(self, silences: int) -> float:
+        """Returns the time to wait for a node, after so many attempts were too slow."""
+        seconds = _PATIENCE * 2.0 ** min(silences, 3)
+        # While all answers are slow, repeats would only add load.
+        if time.monotonic() < self._last_success + self._last_duration:
+            seconds = max(seconds, 2 * self._last_duration)
+        return min(seconds, SILENCE_MAX)
+
+    def must_acknowledge(self, event: str) -> bool:
+        """Notes that the program has taken an event."""
+        if not self.is_worker:
+            return True
+        self.worker_position = event
+        return int(event.rpartition(".")[2]) % _WORKER_ACKNOWLEDGES_EVERY == 0
+
     def stream(self, last: str) -> _Call:
         headers = {
             "Last-Event-ID": last,
             "Quorate-Session": self.session,
             "Quorate-Capability": "" if self.session else self.capabilities,
         }
-        return _Call(self, _STREAM, ABSENT, headers)
+        call = _Call(self, _STREAM, ABSENT, headers)
+        # Only the response names a new session, and without the name it cannot be closed. With
+        # capabilities, it would get work until it expires.
+        call.is_patient |= bool(headers["Quorate-Capability"])
+        return call
 
     def acknowledgement(self, stream: _Call, event: str) -> _Call:
         """Only the node that serves the stream takes this call."""
         call = _Call(self, "/v1/ack", {"id": event}, {})
         call.node = stream.node
         call.is_repeated = False
+        call.is_patient = True
         return call
 
     def closing(self) -> _Call:
@@ -171,7 +216,7 @@ class _HttpRequest:
 
     def answered(self, status: int, header: abc.Callable[[str], str | None]) -> None:
         """Takes the head of the response."""
-        if not self.has_commands or status >= 500:
+        if not self.has_commands or status >= 300:
             return
         if header("quorate-sequences") is None:
             self.link.has_sequences = False
@@ -193,6 +238,13 @@ class _Call:
     is_repeated = True
     #: The header `Retry-After` of the last response, if it had one.
     retry_after: str | None = None
+    #: Number of attempts whose node did not answer in time.
+    silences = 0
+    #: True while the next attempt must call the token function.
+    needs_token = False
+    _attempts = 0
+    _began = 0.0
+    _last_reason = ""
     _pause = 0.01
     _unusable: frozenset[str] = frozenset()
 
@@ -204,7 +256,22 @@ class _Call:
         self.token = link.token if isinstance(link.token, str) else None
         self.node = link.node
         self.deadline = time.monotonic() + link.timeout
-        self._may_renew = _builtins.callable(link.token)
+        #: The monotonic clock stands still while a machine is suspended.
+        self._wall_deadline = time.time() + link.timeout
+        #: True if each node gets the longest time, because an attempt cannot be repeated for free.
+        #: A worker has only seconds to continue its session, also behind a balancer.
+        self.is_patient = len(link.urls) == 1 and not link.is_worker
+        self.needs_token = self._may_renew = _builtins.callable(link.token)
+
+    def begin_attempt(self) -> None:
+        """Raises if the call is too large, or its deadline has passed during a backoff."""
+        if len(self.body) > _BODY_BYTES_MAX:
+            message = f"a call has at most {_BODY_BYTES_MAX} bytes"
+            raise QuorateError("too-large", message, self.applied)
+        if self._attempts > 0 and time.time() > self._wall_deadline:
+            raise QuorateError("timeout", self._last_reason, self.applied)
+        self._attempts += 1
+        self._began = time.time()
 
     def alone(self) -> _HttpRequest:
         """Returns a request that has only this call, without its number."""
@@ -226,26 +293,43 @@ class _Call:
             raise QuorateError("no-token", message, self.applied) from error
 
     def authorize(self, token: object) -> None:
-        """Takes the result of the token function."""
+        """Takes the result of the token function. A command keeps it for its next attempts."""
         # Without any token, `quorate dev` would take a visitor for a client.
         token = "visitor" if token is None else token
         if not isinstance(token, str) or not token or _NOT_IN_HEADERS.search(token.strip()):
-            raise ValueError("it has returned no token")
+            raise QuorateError("no-token", "the token function returned no token", self.applied)
+        refused = self.token if self.is_command else None
+        if refused and not _may_replace(refused, token, is_first_attempt=self._attempts == 2):
+            message = "the user who made this command is no longer signed in"
+            raise QuorateError("other-user", message, self.applied)
         self.token = token
+        self.needs_token = not self.is_command
 
     @property
     def url(self) -> str:
         return self.link.urls[self.node % len(self.link.urls)]
 
     @property
-    def time_limit(self) -> float:
-        """The time for the next attempt, in seconds."""
+    def time_left(self) -> float:
+        """The longest time that a step of an attempt may take, in seconds."""
         return min(max(self.deadline - time.monotonic(), 0.001), SILENCE_MAX)
+
+    @property
+    def time_limit(self) -> float:
+        """The time in which the node must respond to the next attempt, in seconds."""
+        if self.is_patient:
+            return self.time_left
+        upload_time = len(self.body) / _SLOW_UPLOAD_RATE
+        return min(self.link.patience(self.silences) + upload_time, self.time_left)
 
     def refused(self, status: int, body: bytes) -> float:
         """Reads an error of HTTP. Raises it, or returns the pause before the next attempt."""
+        if time.time() - self._began > _PATIENCE + len(self.body) / _SLOW_UPLOAD_RATE:
+            # A proxy may have sent the request before, when the cluster would have accepted it.
+            self.applied = "unknown"
         if status == 401 and self._may_renew:
-            self._may_renew = False
+            self._may_renew, self.needs_token = False, True
+            self._last_reason = "the token was refused"
             return 0.0
         text = body.decode(errors="replace")
         try:
@@ -263,8 +347,12 @@ class _Call:
             if applied == "yes" or (applied == "no" and is_refused):
                 raise error
             had_no_effect = applied == "no" or problem.get("attempt") == "not-applied"
+            # A proxy may have sent the request before, and then a passing refusal proves nothing.
+            if status in (409, 429, 503):
+                had_no_effect = False
         else:
-            slug, message, had_no_effect = "http", f"status {status}: {text}", False
+            had_no_effect = status == 413
+            slug, message = "too-large" if had_no_effect else "http", f"status {status}: {text}"
         if not had_no_effect:
             self.applied = "unknown"
         # With 429, the node may not have noticed yet that the last stream is closed.
@@ -279,6 +367,7 @@ class _Call:
             seconds = self.retry_after or ""
             final.retry_after = pause = max(float(seconds), 1.0) if seconds.isdecimal() else 1.0
             if time.monotonic() + pause < self.deadline:
+                self._last_reason = message
                 return pause
         raise final
 
@@ -298,15 +387,21 @@ class _Call:
             return self._next(str(cause))
         if not isinstance(cause, (_builtins.ConnectionRefusedError, socket.gaierror)):
             self.applied = "unknown"
-        return self._next(f"{self.url} does not answer: {str(cause) or repr(cause)}")
+        pause = self._next(f"{self.url} does not answer: {str(cause) or repr(cause)}")
+        if not isinstance(cause, (_OverdueError, _builtins.TimeoutError)):
+            return pause
+        self.silences += 1
+        return 0.0
 
     def _next(self, reason: str) -> float:
         self.node += 1
         self.link.node = max(self.link.node, self.node)
-        self._pause = min(2 * self._pause, 1.0)
+        self._pause = min(2 * self._pause, _BACKOFF_MAX)
         return self._backoff(reason)
 
     def _backoff(self, reason: str) -> float:
+        self._last_reason = reason
+        self._may_renew = _builtins.callable(self.link.token)
         if self.path in (_STREAM, _LIVE) and self.link.is_closed:
             raise QuorateError("aborted", "the session is closed", self.applied)
         if not self.is_repeated or time.monotonic() + self._pause >= self.deadline:

@@ -1,4 +1,11 @@
 # Live queries, without input and output.
+#
+# A query either *waits* for a first answer, with a deadline, or *follows* its stream. The caller runs
+# this loop: `call` gives the request for a stream, `results` reads each event, and `ended` gives the
+# backoff after the stream. If the request fails, `must_report` decides if the program learns of it.
+#
+# An answer is never older than an earlier one. A stream that begins with older data is left for the
+# next node, and the query fails once each node has had only older data.
 
 from __future__ import annotations
 

@@ -1,7 +1,11 @@
 # Requests to `/v1/calls`, without input and output.
 #
-# Commands have numbers. The cluster keeps their order, so one need not wait for the response to
-# another. They also have idempotency keys until the cluster is known to take numbers.
+# A command is *pending* in its sequence from its beginning to its outcome. Its number identifies it
+# in all attempts. Each request names the lowest pending number, so the cluster can forget the
+# responses below it, and never runs a command that was given up after that.
+#
+# A command also has an idempotency key until the cluster is known to take numbers. If a node or a
+# proxy refuses `/v1/calls`, the command goes *alone* to its own path, and only this key identifies it.
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ _SEQUENCE_PAUSE_MAX = 60.0
 #: `json.loads` would cost a second parse of each result.
 _RESULT_HEAD = _re.compile(rb'{"call":(\d+),"status":(\d+),.*?"body":')
 #: Such a key means the same in JSON as in a header.
-_PLAIN_KEY = _re.compile("[!-~]*")
+_PLAIN_KEY = _re.compile("[!-~]([ -~]*[!-~])?")
 #: Python writes these, but they are not JSON, and would spoil a whole request.
 _NOT_JSON = _re.compile(rb"[:,\[] ?(NaN|-?Infinity)[,\]}]|^(NaN|-?Infinity)$")
 
@@ -45,7 +49,8 @@ class _Sequence:
             # The monotonic clock stands still while a process is saved.
             if not self.pending and time.time() - self._idle_since > _SEQUENCE_PAUSE_MAX:
                 self._id = uuid.uuid4().hex
-            self._numbers = call.number = self._numbers + 1
+            # With a date as its number, the cluster can refuse a repeat of any age.
+            self._numbers = call.number = max(self._numbers + 1, time.time_ns() // 1000)
             self.pending[call.number] = call
 
     def remove(self, call: _Call) -> None:
@@ -73,8 +78,7 @@ def _is_numbered(call: _Call, gathers: bool) -> bool:
     # Only its number can tell if such a command was applied.
     if not call.key and call.applied == "unknown":
         return True
-    gains = call.link.is_ordered or not call.key
-    return gains and gathers and call.link.has_sequences is not False and _can_share(call)
+    return gathers and call.link.has_sequences is not False and _can_share(call)
 
 
 def _together(calls: list[_Call], sequence: _Sequence | None, after: int | None) -> _HttpRequest:

@@ -1,10 +1,21 @@
 # A worker for the typed jobs of a module.
+#
+# A worker has one session in each partition, and opens another if it ends. Each request of the
+# module starts an attempt, which goes through these steps:
+#
+# 1. It confirms the offer. The module counts the attempt only from then on.
+# 2. It waits for an earlier attempt at the same job, and for a free slot.
+# 3. The handler runs.
+# 4. It reports the outcome, until the module takes a report.
+#
+# The lease is renewed during steps 2 and 3. If the module says that the job is no longer assigned
+# to this session, the attempt is *lost*, and sends nothing more. A worker that is *stopping*
+# finishes the handlers that run, and gives all other jobs back by closing its session.
 
 from __future__ import annotations
 
 import asyncio
 import builtins as _builtins
-import collections as _collections
 import concurrent.futures as _futures
 import contextlib
 import logging as _logging
@@ -13,6 +24,7 @@ import signal as _signal
 import threading as _threading
 import time
 import typing as _typing
+import uuid
 from collections import abc
 from typing import Any
 
@@ -119,27 +131,19 @@ class _JobWorker:
         """Starts the jobs of one session after the other."""
         while True:
             capabilities = {"work-on": self._name, "work-slots": str(self._concurrency)}
-            own = link.fork(capabilities)
-            # A node sends up to 10 requests ahead, and each acknowledgement is an entry of the log.
-            own.acknowledges_every = 5
+            own = link.fork({**capabilities, "work-confirms": "yes"})
+            own.is_worker = True
             # A slow report must not hold up the others.
             own.is_ordered = False
             async with _AsyncQuorate[Any, Any](*own.urls)._with(own) as session:
                 await self._read_session(session)
 
     async def _read_session(self, session: _AsyncQuorate[Any, Any]) -> None:
-        # A session outlasts an outage, but its new stream repeats the last requests.
-        recent: _collections.deque[object] = _collections.deque(maxlen=64)
         while True:
             try:
                 async for message in session.requests():
-                    request = isinstance(message, dict) and message.get(self._tag)
-                    if request and (request["id"], request["attempt"]) not in recent:
-                        recent.append((request["id"], request["attempt"]))
-                        job = _JobAttempt(request)
-                        attempt = asyncio.create_task(self._attempt(session, request, job))
-                        self._attempts[attempt] = (session, job)
-                        attempt.add_done_callback(self._attempts.pop)
+                    if isinstance(message, dict) and self._tag in message:
+                        self._start(session, message[self._tag])
             except QuorateError as error:
                 if error.type in _WORKER_REFUSED:
                     raise
@@ -147,6 +151,29 @@ class _JobWorker:
                 await asyncio.sleep(1)
                 if error.type in ("session-ended", "no-json"):
                     return
+
+    def _start(self, session: _AsyncQuorate[Any, Any], request: dict[str, Any]) -> None:
+        job = _JobAttempt(request)
+        for own, other in self._attempts.values():
+            # After a reinstallation, numbers begin again. The old result must not end the new job.
+            if own is session and other.id == job.id and other.key != job.key:
+                other.is_lost = True
+        attempt = asyncio.create_task(self._attempt(session, request, job))
+        self._attempts[attempt] = (session, job)
+        attempt.add_done_callback(self._attempts.pop)
+
+    async def _confirm(
+        self, session: _AsyncQuorate[Any, Any], request: dict[str, Any], job: _JobAttempt
+    ) -> None:
+        """Confirms an offer. If the module has taken it back, the attempt is lost."""
+        # The module takes only one confirmation, so its repeats need the same idempotency key.
+        key = "quorate-" + uuid.uuid4().hex
+        if await self._send(session, job, {"outcome": "begun"}, key) is not None:
+            # After a rollback, the module may not know offers.
+            await self._send(session, job, {"outcome": "running"})
+        elif job.is_lost:
+            # Without this report, the worker would get no more jobs. It needs an attempt that is not lost.
+            await self._send(session, _JobAttempt(request), {"outcome": "ready"})
 
     async def _wait_for_turn(self, session: _AsyncQuorate[Any, Any], job: _JobAttempt) -> None:
         """A worker that was blocked for a lease gets the job again, but its first result counts."""
@@ -164,6 +191,13 @@ class _JobWorker:
                 await asyncio.sleep(request["lease-seconds"] / 3)
                 await self._send(session, job, {"outcome": "running"})
 
+        if request.get("offer"):
+            # An offer that is not confirmed goes to another worker.
+            if self._stopping.is_set():
+                return
+            await self._confirm(session, request, job)
+        if job.is_lost:
+            return
         renewals = asyncio.create_task(renew())
         try:
             if job.attempt > 1:
@@ -211,19 +245,23 @@ class _JobWorker:
         return task.result()
 
     async def _send(
-        self, session: _AsyncQuorate[Any, Any], job: _JobAttempt, report: dict[str, Any]
+        self,
+        session: _AsyncQuorate[Any, Any],
+        job: _JobAttempt,
+        report: dict[str, Any],
+        key: str | None = None,
     ) -> str | None:
         """Returns the reason, if the module refuses the report."""
         while not job.is_lost:
             try:
-                await session._call(f"/{self._tag}", {"job": job.id, **report}, None, None)
+                await session._call(f"/{self._tag}", {"job": job.id, **report}, None, key)
                 break
             except (_builtins.TypeError, ValueError) as error:
                 _LOG.exception("%s job %s", self._name, job.id)
                 return _error_text(error)
             except QuorateError as error:
                 _LOG.warning("%s job %s: %s", self._name, job.id, error)
-                job.is_lost = error.code == _NOT_ASSIGNED or error.type == "session-ended"
+                job.is_lost |= error.code == _NOT_ASSIGNED or error.type == "session-ended"
                 if not job.is_lost and (error.code is not None or error.type in _REPORT_REFUSED):
                     return _error_text(error)
                 job.is_lost |= self._stopping.is_set()

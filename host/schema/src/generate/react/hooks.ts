@@ -1,9 +1,13 @@
 // Hooks for React 18 and later.
+//
+// On a server and during hydration, each hook returns its first state, whatever the store has by
+// then. So a part of the page that is hydrated late still matches its HTML.
 
 import * as React from "react";
 import type { Quorate } from "../typescript/client.ts";
 import {
   NO_PAGES,
+  type PageAnswer,
   type PageArguments,
   type PageQuery,
   type QuoratePagesState,
@@ -23,9 +27,19 @@ interface QuorateCommandState {
   readonly error: Error | undefined;
 }
 
+/** The last argument of a hook for a query. */
+interface QuorateHookOptions<Answer> {
+  /** An answer that the server has got. It is shown until the first live one. */
+  initial?: Answer | undefined;
+}
+
 /** In place of the arguments of a query, this means that there is nothing to ask yet. */
 const skip: unique symbol = Symbol("skip");
 const SKIPPED_PAGES = { ...NO_PAGES, isLoading: false };
+const NO_CALLS: QuorateCommandState = { isPending: false, error: undefined };
+const NO_CONNECTION = { isConnected: undefined };
+/** The store that has shown an initial answer. A component that mounts again may have another user. */
+const FIRST_STORES = new WeakMap<object, QuorateStore>();
 const StoreContext = React.createContext<QuorateStore | undefined>(undefined);
 
 /** Gives the hooks their client. If `user` changes, all answers are dropped and asked for again. */
@@ -45,23 +59,30 @@ function QuorateProvider(props: {
 /** Returns the answer of a query, and renders again when it changes. */
 function useLive<Parts extends unknown[], T>(
   query: LiveMethod<Parts, T>,
-  ...args: LiveArguments<Parts, typeof skip>
+  ...parts: [...LiveArguments<Parts, typeof skip>, options?: QuorateHookOptions<T>]
 ): QuorateLiveState<T> {
+  const [args, options] = parts as unknown as [unknown, QuorateHookOptions<T>?];
   const store = useStore();
   const source =
-    args[0] === skip ? undefined : store.query(query, ...(args as LiveArguments<Parts>));
-  return useSource(store, source, NO_ANSWER);
+    args === skip ? undefined : store.query(query, ...([args] as LiveArguments<Parts>));
+  const state = useSource(store, source, NO_ANSWER);
+  const isWaiting = state.data === undefined && state.error === undefined;
+  const data = useInitial(store, source, options?.initial, isWaiting);
+  return React.useMemo(() => (data === undefined ? state : { ...state, data }), [state, data]);
 }
 
 /** Returns a live list that grows by pages. The query must have the arguments `after` and `until`. */
 function usePages<Args, T>(
   query: PageQuery<Args, T>,
-  ...args: PageArguments<Args, typeof skip>
+  ...parts: [...PageArguments<Args, typeof skip>, options?: QuorateHookOptions<PageAnswer<T>>]
 ): QuoratePagesState<T> {
+  const [args, options] = parts as unknown as [unknown, QuorateHookOptions<PageAnswer<T>>?];
   const store = useStore();
-  const source =
-    args[0] === skip ? undefined : store.pages(query, ...(args as PageArguments<Args>));
-  return useSource(store, source, SKIPPED_PAGES);
+  const source = args === skip ? undefined : store.pages(query, ...([args] as PageArguments<Args>));
+  const state = useSource(store, source, source === undefined ? SKIPPED_PAGES : NO_PAGES);
+  const isWaiting = state.isLoading && state.items.length === 0;
+  const items = useInitial(store, source, options?.initial, isWaiting)?.items;
+  return React.useMemo(() => (items === undefined ? state : { ...state, items }), [state, items]);
 }
 
 /** Returns a function that runs a command, and resolves when the live answers include its effect. */
@@ -76,13 +97,13 @@ function useCommand<Parts extends unknown[], Result>(
     (...parts: Parts) => status.watch(store.run(command, ...parts)),
     [store, status, command],
   );
-  return [run, React.useSyncExternalStore(status.subscribe, status.get, status.get)];
+  return [run, React.useSyncExternalStore(status.subscribe, status.get, () => NO_CALLS)];
 }
 
 /** Tells if the live queries get their answers. `isConnected` is undefined before that is known. */
 function useConnection(): { readonly isConnected: boolean | undefined } {
   const { subscribe, get } = useStore().connection;
-  return React.useSyncExternalStore(subscribe, get, get);
+  return React.useSyncExternalStore(subscribe, get, () => NO_CONNECTION);
 }
 
 function useStore(): QuorateStore {
@@ -91,23 +112,44 @@ function useStore(): QuorateStore {
   return store;
 }
 
+/** `empty` is the state before the first answer, or without a source. */
 function useSource<State>(
   store: QuorateStore,
   source: QuorateSource<State> | undefined,
-  skipped: State,
+  empty: State,
 ): State {
   "use no memo";
   // Each render makes a new source.
   const { subscribe, get } = React.useMemo(
-    () => source ?? { subscribe: () => () => {}, get: () => skipped },
+    () => source ?? { subscribe: () => () => {}, get: () => empty },
     [store, source?.key],
   );
-  return React.useSyncExternalStore(subscribe, get, get);
+  return React.useSyncExternalStore(subscribe, get, () => empty);
+}
+
+/** Returns the answer from the first render, until a live one comes, or the query or the user changes. */
+function useInitial<Answer>(
+  store: QuorateStore,
+  source: { readonly key: string } | undefined,
+  answer: Answer | undefined,
+  isWaiting: boolean,
+): Answer | undefined {
+  const key = source?.key;
+  const isOfOtherUser = (FIRST_STORES.get(Object(answer)) ?? store) !== store;
+  const hasAnswer = answer !== undefined && key !== undefined && !isOfOtherUser;
+  const [first, setFirst] = React.useState(hasAnswer ? { store, key, answer } : undefined);
+  React.useEffect(() => {
+    if (first !== undefined) FIRST_STORES.set(Object(first.answer), first.store);
+  }, [first]);
+  if (first === undefined) return undefined;
+  if (isWaiting && first.store === store && first.key === key) return first.answer;
+  setFirst(undefined);
+  return undefined;
 }
 
 /** The calls of one button or form. */
 class CommandStatus {
-  private state: QuorateCommandState = { isPending: false, error: undefined };
+  private state = NO_CALLS;
   private pending = 0;
   private readonly listeners = new Set<() => void>();
 

@@ -67,7 +67,7 @@ interface QuorateLiveQuery<T> extends AsyncGenerator<T, void, void> {
 interface QuorateClientOptions {
   /**
    * Token of the client, if the cluster has keys. For a user, a function that returns the present
-   * token. It is called before each request, and with `true` if a node has refused the last token.
+   * token. It is called for each call, and with `true` if a node has refused the last token.
    * It returns `null` for a visitor.
    */
   token?: string | ((wasRefused: boolean) => string | null | Promise<string | null>);

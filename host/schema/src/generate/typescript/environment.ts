@@ -1,4 +1,7 @@
 // Timers, random numbers, and the differences between Node.js and browsers.
+//
+// Three things differ: the `fetch` of Node.js has no options for TLS, a page has only six
+// connections to a server unless it speaks HTTP/2, and each platform announces its end in its own way.
 
 import { AttemptFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
@@ -56,7 +59,7 @@ const platform = globalThis as unknown as {
 };
 const isPage = "isSecureContext" in platform && platform.process?.versions?.node === undefined;
 
-/** The `fetch` of Node.js has no options for TLS. */
+/** Sends a request with `node:https`, and returns the response in the form of `fetch`. */
 function fetchWithTls(url: string, options: object, body: string): Promise<globalThis.Response> {
   const https = platform.process?.getBuiltinModule?.("node:https");
   if (https === undefined) {
@@ -84,7 +87,10 @@ function fetchWithTls(url: string, options: object, body: string): Promise<globa
   });
 }
 
-/** Counts a stream until `signal` ends it. Fails if the stream would block the calls of the page. */
+/**
+ * Counts a stream until `signal` ends it. Fails if the stream would block the calls of the page. At the
+ * limit, `probe` finds out once for each server if it speaks HTTP/2, which has no such limit.
+ */
 async function reservePageConnection(
   url: string,
   signal: AbortSignal,
@@ -119,6 +125,7 @@ async function reservePageConnection(
 const openSessions = new Set<ClusterLink>();
 let watchesExit = false;
 
+/** Closes the session of a link when the program ends by itself, or the user leaves the page. */
 function closeAtExit(link: ClusterLink): void {
   openSessions.add(link);
   if (watchesExit) return;

@@ -43,6 +43,8 @@ class AttemptFailure {
   retryAfter: number | undefined;
   /** True if another token may succeed. */
   needsToken = false;
+  /** True if the client has waited long enough for this node. */
+  isSilence = false;
 
   constructor(type: string, message: string, scope: AttemptFailure["scope"], hadNoEffect: boolean) {
     this.type = type;
@@ -73,7 +75,9 @@ function readProblem(status: number, text: string): QuorateError | AttemptFailur
   const { type, title, detail, applied, attempt, code } = body;
   // A proxy may answer with any body.
   if (typeof type !== "string" || !type.startsWith("urn:quorate:")) {
-    return new AttemptFailure("http", `status ${status}: ${text}`, scope, false);
+    const isTooLarge = status === 413;
+    const message = `status ${status}: ${text}`;
+    return new AttemptFailure(isTooLarge ? "too-large" : "http", message, scope, isTooLarge);
   }
   const slug = type.slice("urn:quorate:".length);
   const message = `${title}: ${detail}${/^(invalid-payload|unknown-)/.test(slug) ? ADVICE : ""}`;
@@ -90,7 +94,9 @@ function readProblem(status: number, text: string): QuorateError | AttemptFailur
       fields: decode(fields, shapeOf(`error/${number}`), applied),
     });
   }
-  const hadNoEffect = applied === "no" || attempt === "not-applied";
+  // A browser or proxy may have sent the request before, and then a passing refusal proves nothing.
+  const isPassing = [409, 429, 503].includes(status);
+  const hadNoEffect = !isPassing && (applied === "no" || attempt === "not-applied");
   return new AttemptFailure(
     slug,
     message,
@@ -114,4 +120,10 @@ function connectionFailure(url: string, error: unknown): AttemptFailure {
   return new AttemptFailure("timeout", `${url} does not answer: ${cause}`, "attempt", isUnsent);
 }
 
-export { ADVICE, AttemptFailure, connectionFailure, finalError, problem };
+function silenceFailure(url: string): AttemptFailure {
+  const failure = new AttemptFailure("timeout", `${url} does not answer`, "attempt", false);
+  failure.isSilence = true;
+  return failure;
+}
+
+export { ADVICE, AttemptFailure, connectionFailure, finalError, problem, silenceFailure };

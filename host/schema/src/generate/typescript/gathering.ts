@@ -1,10 +1,16 @@
 // Sends the calls that wait at the same moment in one request. No call waits for a timer.
 //
-// Commands have numbers. The cluster keeps their order, so one need not wait for the response to
-// another. They also have idempotency keys until the cluster is known to take numbers.
+// A call is in its queue from its beginning to its outcome. Each of its attempts first *waits* for
+// its token, is then *ready*, and is at last *under way* in a request. Between two attempts, the
+// call has none.
+//
+// Commands have numbers. An ordered command names the nearest earlier one that is still in the
+// queue, and the cluster runs it only after that one. So it need not wait for a response. Commands
+// also have idempotency keys until the cluster is known to take numbers.
 
+import { CallRequest, type CallResult, type RequestOwner } from "./call-request.ts";
 import { randomDigits } from "./environment.ts";
-import { AttemptFailure, connectionFailure, problem, QuorateError } from "./errors.ts";
+import { AttemptFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import type { CallRetries } from "./retries.ts";
 import { SILENCE_MAX } from "./streams.ts";
@@ -17,11 +23,9 @@ const MANY_CALLS = 64;
 const ORDERED_REQUESTS_MAX = 8;
 const GATHERED_CALLS_MAX = 128;
 /** Limit for paths, keys and bodies. In UTF-8, a request stays below the limit for a user. */
-const GATHERED_CHARS_MAX = 18_000;
+const GATHERED_CHARS_MAX = 16_000;
 /** Further calls wait in the client. */
 const SENT_CALLS_MAX = 1024;
-/** Time for which a node that takes no gathered calls gets none, in milliseconds. */
-const ALONE_TIME = 60_000;
 /**
  * A sequence ends after this pause, in milliseconds. So the copies of a process that was saved and
  * restored, as on some serverless hosts, do not share one.
@@ -37,42 +41,38 @@ interface QueuedCall {
   /** Empty for a query, and for a command that only its number identifies. */
   key: string;
   attempt: CallAttempt | undefined;
-  /** Log index of the result. */
-  index: number;
+  /** All requests that have carried the call. */
+  readonly requests: CallRequest[];
+  /** The outcome that an overdue request has brought between two attempts. */
+  outcome: CallResult | undefined;
 }
 
 interface CallAttempt {
-  /** The attempt is ready once the token is known. */
   isReady: boolean;
   token: string | undefined;
-  /** The request that carries the attempt. */
+  /** Is set while the attempt is under way. */
   request: CallRequest | undefined;
-  resolve(text: string): void;
-  reject(error: unknown): void;
+  resolve(result: CallResult): void;
 }
 
-interface CallRequest {
-  readonly node: number;
-  readonly token: string | undefined;
-  /** `undefined` if no call is numbered. Otherwise the number of the call before the first one. */
-  readonly after: number | undefined;
-  readonly calls: QueuedCall[];
-  unanswered: number;
-  readonly abort: AbortController;
+/** The last call before the present one that has a request. */
+interface EarlierCall {
+  readonly number: number;
+  readonly request: CallRequest;
 }
 
 /** The queries of a client, its ordered commands, or its other commands. */
-class CallQueue {
-  private readonly link: ClusterLink;
-  private readonly kind: "queries" | "ordered" | "unordered";
+class CallQueue implements RequestOwner {
+  readonly link: ClusterLink;
+  readonly kind: RequestOwner["kind"];
   /** In the order of their numbers. */
   private readonly pending = new Set<QueuedCall>();
   private sequence = "";
-  private numbers = 0;
+  private lastNumber = 0;
   private idleSince = 0;
-  private open = 0;
+  private openRequests = 0;
   private isScheduled = false;
-  /** One timer for all attempts is much cheaper than one for each. */
+  /** One timer for all deadlines is much cheaper than one for each. */
   private timer: { at: number; handle: ReturnType<typeof setTimeout> } | undefined;
 
   constructor(link: ClusterLink, kind: CallQueue["kind"]) {
@@ -81,16 +81,30 @@ class CallQueue {
   }
 
   add(path: string, body: string, key: string, retries: CallRetries): QueuedCall {
-    if (this.pending.size === 0 && Date.now() - this.idleSince > SEQUENCE_PAUSE_MAX) {
+    const now = Date.now();
+    if (this.pending.size === 0 && now - this.idleSince > SEQUENCE_PAUSE_MAX) {
       this.sequence = randomDigits();
     }
-    const call = { path, body, retries, number: ++this.numbers, key, attempt: undefined, index: 0 };
+    // With a date as its number, the cluster can refuse a repeat of any age.
+    const number = Math.max(this.lastNumber + 1, 1000 * now);
+    const call = {
+      path,
+      body,
+      retries,
+      number,
+      key,
+      attempt: undefined,
+      requests: [],
+      outcome: undefined,
+    };
+    this.lastNumber = number;
     this.pending.add(call);
     return call;
   }
 
   remove(call: QueuedCall): void {
     this.pending.delete(call);
+    for (const request of call.requests) request.leave(call);
     this.schedule();
     if (this.pending.size > 0) return;
     this.idleSince = Date.now();
@@ -98,25 +112,29 @@ class CallQueue {
     this.timer = undefined;
   }
 
-  /** Sends a call once, and returns the JSON of its result. */
-  send(call: QueuedCall, token: string | undefined | Promise<string | undefined>): Promise<string> {
-    return new Promise((resolve, reject) => {
+  /** Makes one attempt at a call. */
+  send(
+    call: QueuedCall,
+    token: string | undefined | Promise<string | undefined>,
+  ): Promise<CallResult> {
+    return new Promise((resolve) => {
       const attempt: CallAttempt = {
         isReady: false,
         token: undefined,
         request: undefined,
         resolve,
-        reject,
       };
       const begin = (known: string | undefined) => {
         attempt.isReady = true;
         attempt.token = known;
         this.schedule();
       };
+      const fail = (error: unknown) => call.attempt === attempt && this.finish(call, { error });
       call.attempt = attempt;
       this.expireAt(call.retries.deadline);
-      if (typeof token !== "object") return begin(token);
-      token.then(begin, (error) => call.attempt === attempt && this.finish(call, { error }));
+      if (typeof token === "object") token.then(begin, fail);
+      else begin(token);
+      if (call.outcome !== undefined) this.finish(call, call.outcome);
     });
   }
 
@@ -124,17 +142,31 @@ class CallQueue {
   giveUp(call: QueuedCall): void {
     const { request, isReady } = call.attempt ?? {};
     const cause = isReady ? "earlier calls have not ended" : "there is no token or session yet";
-    const message = request ? `${this.link.urlOf(request.node)} does not answer` : cause;
+    const message = request ? `${request.url} does not answer` : cause;
     this.finish(call, { error: new AttemptFailure("timeout", message, "attempt", !request) });
-    if (request?.unanswered === 0) request.abort.abort();
   }
 
-  private finish(call: QueuedCall, result: string | { error: unknown }): void {
-    const { attempt } = call;
+  sequenceParams(): string {
+    const [oldest] = this.pending;
+    return `?sequence=${this.sequence}&pending=${oldest?.number}`;
+  }
+
+  receive(request: CallRequest, call: QueuedCall, result: CallResult): void {
+    if (call.attempt?.request === request) this.finish(call, result);
+    else if (endsCall(result)) {
+      call.outcome = result;
+      this.finish(call, result);
+    }
+  }
+
+  release(): void {
+    this.openRequests -= 1;
+    this.schedule();
+  }
+
+  private finish(call: QueuedCall, result: CallResult): void {
+    call.attempt?.resolve(result);
     call.attempt = undefined;
-    if (attempt?.request !== undefined) attempt.request.unanswered -= 1;
-    if (typeof result === "string") attempt?.resolve(result);
-    else attempt?.reject(result.error);
   }
 
   private expireAt(at: number): void {
@@ -160,187 +192,99 @@ class CallQueue {
     void Promise.resolve().then(() => this.flush());
   }
 
-  /** Puts the calls that are ready into requests, and sends these. */
+  /** Puts the attempts that are ready into requests, and sends these. */
   private flush(): void {
     this.isScheduled = false;
-    const { node } = this.link;
-    const gathers = this.link.gathers(node);
+    const isOrdered = this.kind === "ordered";
+    const gathers = this.link.gathers(this.link.node);
     let filling: CallRequest | undefined;
-    /** The number and the request of the last call that is under way. */
-    let before: [number, CallRequest] | undefined;
-    let [count, chars] = [0, 0];
+    let earlier: EarlierCall | undefined;
+    const sendFilling = () => {
+      if (filling !== undefined) this.start(filling);
+      filling = undefined;
+    };
+    let count = 0;
     for (const call of this.pending) {
       if (++count > SENT_CALLS_MAX) break;
-      if (this.kind === "ordered" && this.open >= ORDERED_REQUESTS_MAX) return;
-      const { attempt } = call;
+      if (isOrdered && this.openRequests >= ORDERED_REQUESTS_MAX) return;
+      const { attempt, number } = call;
       if (attempt?.request !== undefined) {
-        if (this.kind === "ordered" && filling !== undefined) {
-          void this.exchange(filling);
-          filling = undefined;
-        }
-        before = [call.number, attempt.request];
+        // The commands of a request follow each other without a gap.
+        if (isOrdered) sendFilling();
+        earlier = { number, request: attempt.request };
         continue;
       }
       const isNumbered = this.isNumbered(call, gathers);
-      if (!attempt?.isReady || (before && !this.mayFollow(before[1], attempt, isNumbered))) {
-        if (this.kind === "ordered") break;
+      if (!attempt?.isReady || !this.mayFollow(earlier, attempt, isNumbered)) {
+        if (isOrdered) break;
         continue;
       }
-      const size = call.path.length + call.key.length + call.body.length;
+      const chars = call.path.length + call.key.length + call.body.length;
       const isShared = isNumbered || (gathers && isPlainKey(call.key));
-      chars += size;
-      if (
-        filling === undefined ||
-        !isShared ||
-        chars > GATHERED_CHARS_MAX ||
-        filling.calls.length === GATHERED_CALLS_MAX ||
-        filling.token !== attempt.token ||
-        (filling.after !== undefined) !== isNumbered
-      ) {
-        if (filling !== undefined) void this.exchange(filling);
-        const after = isNumbered ? (before?.[0] ?? 0) : undefined;
-        filling = {
-          node,
-          token: attempt.token,
-          after,
-          calls: [],
-          unanswered: 0,
-          abort: new AbortController(),
-        };
-        chars = isShared ? size : Infinity;
-      }
-      filling.calls.push(call);
-      before = [call.number, filling];
+      if (!isShared || !fitsInto(filling, attempt, chars, isNumbered)) sendFilling();
+      const after = isNumbered ? (earlier?.number ?? 0) : undefined;
+      const request = filling ?? new CallRequest(this, attempt.token, after);
+      request.calls.push(call);
+      request.chars += chars;
+      filling = request;
+      earlier = { number, request };
+      if (!isShared || request.chars > GATHERED_CHARS_MAX) sendFilling();
     }
     const openMax = this.pending.size < MANY_CALLS ? OPEN_REQUESTS_MAX : OPEN_REQUESTS_MAX / 2;
-    if (filling !== undefined && (this.open < openMax || chars > GATHERED_CHARS_MAX)) {
-      void this.exchange(filling);
-    }
+    if (this.openRequests < openMax) sendFilling();
   }
 
   private isNumbered({ key, retries }: QueuedCall, gathers: boolean): boolean {
     if (this.kind === "queries") return false;
     // Only its number can tell if such a command was applied.
     if (key === "" && retries.applied === "unknown") return true;
-    const gains = key === "" || (this.kind === "ordered" && isPlainKey(key));
-    return gains && gathers && this.link.hasSequences !== false;
+    return gathers && isPlainKey(key) && this.link.hasSequences !== false;
   }
 
-  /** Tells if an attempt can be sent while the call before it is still under way in `request`. */
-  private mayFollow(request: CallRequest, { token }: CallAttempt, isNumbered: boolean): boolean {
-    if (this.kind !== "ordered") return true;
+  /** Tells if an attempt can be sent while an earlier call is still under way. */
+  private mayFollow(earlier: EarlierCall | undefined, { token }: CallAttempt, isNumbered: boolean) {
+    if (this.kind !== "ordered" || earlier === undefined) return true;
+    const { request } = earlier;
     // Each user has sequences of its own, and another token may be another user.
     const isSameWay = request.node === this.link.node && request.token === token;
     return isNumbered && request.after !== undefined && isSameWay;
   }
 
-  private async exchange(request: CallRequest): Promise<void> {
-    const { node, after, calls } = request;
-    const needsKeys = this.kind !== "queries" && (after === undefined || !this.link.hasSequences);
-    for (const call of calls) {
-      call.retries.node = node;
+  private start(request: CallRequest): void {
+    const hasNumbers = request.after !== undefined && this.link.hasSequences === true;
+    const needsKeys = this.kind !== "queries" && !hasNumbers;
+    for (const call of request.calls) {
+      call.retries.node = request.node;
       // The cluster remembers keys with this prefix for minutes, and others for hours.
       if (needsKeys && call.retries.applied === "no") call.key ||= `quorate-${randomDigits()}`;
       if (call.attempt !== undefined) call.attempt.request = request;
+      call.requests.push(request);
     }
-    request.unanswered = calls.length;
-    this.open += 1;
-    const timer = setTimeout(() => request.abort.abort(), SILENCE_MAX);
-    let error: unknown;
-    try {
-      const [first] = calls;
-      if (first && calls.length === 1 && after === undefined) await this.alone(request, first);
-      else await this.together(request);
-      if (request.unanswered > 0) throw new Error("the response lacks the result");
-    } catch (cause) {
-      const isKnown = cause instanceof AttemptFailure || cause instanceof QuorateError;
-      error = isKnown ? cause : connectionFailure(this.link.urlOf(node), cause);
-    }
-    clearTimeout(timer);
-    for (const call of calls) if (call.attempt?.request === request) this.finish(call, { error });
-    this.open -= 1;
-    this.schedule();
+    this.openRequests += 1;
+    void request.run();
   }
+}
 
-  private post(request: CallRequest, path: string, key: string, body: string) {
-    const { node, token, abort } = request;
-    return this.link.postCall(node, path, key, this.kind !== "queries", token, body, abort.signal);
-  }
+function fitsInto(
+  request: CallRequest | undefined,
+  { token }: CallAttempt,
+  chars: number,
+  isNumbered: boolean,
+): boolean {
+  if (request === undefined || request.calls.length === GATHERED_CALLS_MAX) return false;
+  const isSameKind = request.token === token && (request.after !== undefined) === isNumbered;
+  return isSameKind && request.chars + chars <= GATHERED_CHARS_MAX;
+}
 
-  private async alone(request: CallRequest, call: QueuedCall): Promise<void> {
-    const response = await this.post(request, call.path, call.key, call.body);
-    const text = await response.text();
-    if (!response.ok) throw problem(response.status, text, response.headers.get("retry-after"));
-    if (call.attempt?.request !== request) return;
-    call.index = Number(response.headers.get("quorate-index"));
-    this.finish(call, text);
-  }
-
-  private async together(request: CallRequest): Promise<void> {
-    const { node, calls } = request;
-    let { after } = request;
-    const [oldest] = this.pending;
-    const params =
-      after === undefined ? "" : `?sequence=${this.sequence}&pending=${oldest?.number}`;
-    const entries = calls.map(({ path, number, key, body }) => {
-      let fields = `${key && `,"key":${JSON.stringify(key)}`}${body && `,"body":${body}`}`;
-      if (after !== undefined) {
-        fields += `,"number":${number}${this.kind === "ordered" ? `,"after":${after}` : ""}`;
-        after = number;
-      }
-      return `{"path":${JSON.stringify(path)}${fields}}`;
-    });
-    const response = await this.post(request, `/v1/calls${params}`, "", `[${entries}]`);
-    if (response.ok) {
-      await this.readResults(request, response);
-      // A proxy may answer unknown paths with a page.
-      const isOfNode = response.headers.get("content-type") === "application/x-ndjson";
-      if (request.unanswered > 0 && !isOfNode) this.link.sendAlone(node, ALONE_TIME);
-      return;
-    }
-    const { status, headers } = response;
-    const failure = problem(status, await response.text(), headers.get("retry-after"));
-    const isTooLarge = status === 413 && calls.length === 1;
-    if (status >= 500 || [401, 412, 429].includes(status) || isTooLarge) throw failure;
-    // The node is too old, or a proxy lacks the path. Alone, each call gets its own error.
-    this.link.sendAlone(node, ALONE_TIME);
-    throw new AttemptFailure(failure.type, failure.message, "attempt", true);
-  }
-
-  /** Gives each line of a response to its call. */
-  private async readResults(request: CallRequest, response: globalThis.Response) {
-    const reader = response.body?.getReader();
-    const decoder = new TextDecoder();
-    let rest = "";
-    for (let chunk = await reader?.read(); chunk?.done === false; chunk = await reader?.read()) {
-      const lines = decoder.decode(chunk.value, { stream: true }).split("\n");
-      lines[0] = rest + lines[0];
-      rest = lines.pop() ?? "";
-      for (const line of lines) {
-        // `JSON.parse` would round the large numbers of the body.
-        const head = /^{"call":(\d+),"status":(\d+),(?:"index":"(\d+)",)?.*?"body":/.exec(line);
-        const call = request.calls[Number(head?.[1])];
-        if (head === null || call?.attempt?.request !== request) continue;
-        const [status, text] = [Number(head[2]), line.slice(head[0].length, -1)];
-        call.index = Number(head[3]);
-        this.finish(call, status === 200 ? text : { error: failureOf(status, text) });
-      }
-    }
-  }
+/** Tells if no further attempt could change a result. */
+function endsCall(result: CallResult): boolean {
+  if ("text" in result || !(result.error instanceof AttemptFailure)) return true;
+  return result.error.scope === "call" && !result.error.needsToken;
 }
 
 /** Tells if a key means the same in JSON as in a header. */
 function isPlainKey(key: string): boolean {
-  return /^[!-~]*$/.test(key);
+  return key === key.trim() && /^[ -~]*$/.test(key);
 }
 
-/** Decoding the fields of an error can fail too, and must not end the other calls. */
-function failureOf(status: number, text: string): unknown {
-  try {
-    return problem(status, text);
-  } catch (error) {
-    return error;
-  }
-}
-
-export { CallQueue };
+export { CallQueue, type QueuedCall };

@@ -1,4 +1,9 @@
 // Sends calls to one node after the other, and keeps a session.
+//
+// A link has no session until its first stream. While that stream is *opening*, commands wait,
+// because they belong to the session. The session then outlasts any number of connections: each new
+// one continues after the last event that was handled. After `close`, the next stream begins a new
+// session.
 
 import type { Options, QuorateClientOptions, QuorateStreamOptions } from "./client.ts";
 import {
@@ -11,24 +16,43 @@ import {
   reservePageConnection,
   sleep,
 } from "./environment.ts";
-import { AttemptFailure, connectionFailure, problem, QuorateError } from "./errors.ts";
+import {
+  AttemptFailure,
+  connectionFailure,
+  problem,
+  QuorateError,
+  silenceFailure,
+} from "./errors.ts";
 import { CallQueue } from "./gathering.ts";
-import { CallRetries, TIMEOUT } from "./retries.ts";
+import { CallRetries, growingPatience, RequestPatience, TIMEOUT } from "./retries.ts";
 import { decode, encode, parse, SHAPES, shapeOf } from "./shapes.ts";
 import { type EventSocket, SILENCE_MAX, serverSentEvents } from "./streams.ts";
+import type { ClientTokens, PendingToken } from "./tokens.ts";
 
+/** No node takes more. On a slow network, its refusal would come too late. */
+const BODY_BYTES_MAX = 4 << 20;
 /** Time limit for closing a session, in milliseconds. */
 const CLOSE_TIME_MAX = 3_000;
+/** An acknowledgement is an entry of the log, and covers all earlier requests. A node sends 10 ahead. */
+const WORKER_ACKNOWLEDGES_EVERY = 5;
 /** Time for which the cluster keeps a session without a stream, in milliseconds. */
 const SESSION_TIMEOUT = 90_000;
+
+/** Options of a call, with one that only a store sets. */
+interface LinkOptions extends Options {
+  /** The user who has made the command. */
+  $user?: string | undefined;
+}
 
 /** The nodes of a cluster, and a session with it. */
 class ClusterLink {
   readonly urls: string[];
   /** The partition that the nodes must be, such as `2 of 4`. Empty if any will do. */
   readonly place: string;
-  /** An acknowledgement covers all earlier requests, so a worker sends only some. */
-  acknowledgesEvery = 1;
+  readonly tokens: ClientTokens;
+  readonly patience = new RequestPatience();
+  /** True if the session is that of a worker for typed jobs. */
+  isWorker = false;
   private readonly options: QuorateClientOptions;
   /** Position in `urls` of the node that is asked next. */
   node = 0;
@@ -47,15 +71,16 @@ class ClusterLink {
   private readonly unordered = new CallQueue(this, "unordered");
   private readonly aloneUntil = new Map<string, number>();
 
-  constructor(urls: string[], options: QuorateClientOptions, place: string) {
+  constructor(urls: string[], options: QuorateClientOptions, tokens: ClientTokens, place: string) {
     this.urls = urls;
     this.place = place;
     this.options = options;
+    this.tokens = tokens;
   }
 
   /** Returns a link to the same nodes, for a new session. */
   fork(capabilities: Record<string, string>): ClusterLink {
-    const link = new ClusterLink(this.urls, this.options, this.place);
+    const link = new ClusterLink(this.urls, this.options, this.tokens, this.place);
     const pairs = Object.entries(capabilities).map(([name, value]) => `${name}=${value}`);
     link.capabilities = pairs.join(", ") || this.capabilities;
     link.node = this.node;
@@ -67,6 +92,12 @@ class ClusterLink {
     return this.urls[node % this.urls.length] ?? "";
   }
 
+  /** Returns the time in which a stream must open, after so many attempts were too slow. */
+  openingTime(silences: number): number {
+    // A worker has only seconds to continue its session, also behind a balancer.
+    return this.urls.length > 1 || this.isWorker ? growingPatience(silences) : SILENCE_MAX;
+  }
+
   /** Tells if a node takes several calls in one request. */
   gathers(node: number): boolean {
     return Date.now() >= (this.aloneUntil.get(this.urlOf(node)) ?? 0);
@@ -76,7 +107,7 @@ class ClusterLink {
     this.aloneUntil.set(this.urlOf(node), Date.now() + milliseconds);
   }
 
-  async call(path: string, content: unknown, options: Options): Promise<unknown> {
+  async call(path: string, content: unknown, options: LinkOptions): Promise<unknown> {
     // Another process may have used the caller's key.
     const applied = options.key ? "unknown" : "no";
     const body = content === undefined ? "" : encode(content, shapeOf(`command${path}`), applied);
@@ -99,38 +130,46 @@ class ClusterLink {
     path: string,
     body: string,
     key: string,
-    options: Options,
+    options: LinkOptions,
     applied: "no" | "unknown",
   ): Promise<string> {
-    const { signal, onIndex } = options;
+    const { signal, onIndex, $user } = options;
+    const { tokens } = this;
+    const isQuery = queue === this.queries;
     const retries = new CallRetries(this, options, applied);
+    if (signal?.aborted) throw retries.cancelled();
+    if (body.length > BODY_BYTES_MAX) {
+      throw new QuorateError("too-large", `a call has at most ${BODY_BYTES_MAX} bytes`, applied);
+    }
     const call = queue.add(path, body, key, retries);
     const cancel = () => queue.giveUp(call);
     signal?.addEventListener("abort", cancel);
-    let text: string | undefined;
     try {
-      for (let wasRefused = false; text === undefined; ) {
-        if (signal?.aborted) throw retries.cancelled();
-        // Each call asks for its token, because the answer may depend on who calls.
-        const token = this.token(wasRefused);
-        const opening = queue === this.queries ? undefined : this.opening;
-        try {
-          text = await queue.send(
-            call,
-            opening ? Promise.all([token, opening]).then(([it]) => it) : token,
-          );
-        } catch (error) {
-          if (!(error instanceof AttemptFailure)) throw error;
-          wasRefused = error.needsToken && !wasRefused && typeof this.options.token === "function";
-          if (!wasRefused) await sleep(retries.failed(error, signal), signal);
+      let token: PendingToken = tokens.first($user);
+      let wasRefused = false;
+      for (let attempt = 1; ; attempt += 1) {
+        const opening = isQuery ? undefined : this.opening;
+        const ready = opening ? Promise.all([token, opening]).then(([known]) => known) : token;
+        const result = await queue.send(call, ready);
+        if ("text" in result) {
+          onIndex?.(result.index);
+          return result.text;
         }
+        const { error } = result;
+        if (!(error instanceof AttemptFailure)) throw error;
+        wasRefused = error.needsToken && !wasRefused && tokens.isRenewable;
+        if (!wasRefused) {
+          await sleep(retries.failed(error, signal), signal);
+          if (call.outcome === undefined) retries.checkDeadline();
+        }
+        if (signal?.aborted) throw retries.cancelled();
+        if (isQuery) token = tokens.present(wasRefused);
+        else if (wasRefused) token = tokens.renewed(token, attempt === 1);
       }
     } finally {
       signal?.removeEventListener("abort", cancel);
       queue.remove(call);
     }
-    onIndex?.(call.index);
-    return text;
   }
 
   /** Sends a request of a queue. */
@@ -145,18 +184,13 @@ class ClusterLink {
   ): Promise<globalThis.Response> {
     const fields = { "idempotency-key": key, "quorate-session": hasCommands ? this.session : "" };
     const response = await this.request(this.urlOf(node) + path, fields, token, body, signal);
-    if (hasCommands && response.status < 500) {
+    if (hasCommands && response.ok) {
       if (!response.headers.has("quorate-sequences")) this.hasSequences = false;
       else if (path.startsWith("/v1/calls")) this.hasSequences = true;
       // A proxy may still lack the path for numbered commands.
       else this.hasSequences ||= undefined;
     }
     return response;
-  }
-
-  private token(wasRefused: boolean): string | undefined | Promise<string> {
-    const { token } = this.options;
-    return typeof token === "function" ? askForToken(() => token(wasRefused)) : token;
   }
 
   /** `ownsSession` is true if the session ends with the loop. */
@@ -222,8 +256,15 @@ class ClusterLink {
     (setTimeout(forget, SESSION_TIMEOUT) as unknown as { unref?(): void }).unref?.();
   }
 
-  /** Returns the data of the session's events, through one connection after the other. */
-  async *events(command: unknown, options: Options & { signal: AbortSignal }) {
+  /**
+   * Returns the data of the session's events, through one connection after the other. `handled` has
+   * the id of the last event that the caller has taken.
+   */
+  async *events(
+    command: unknown,
+    options: Options & { signal: AbortSignal },
+    handled = { id: "" },
+  ) {
     if (this.closing !== undefined) {
       await this.closing.catch(() => {});
       this.closing = undefined;
@@ -231,9 +272,8 @@ class ClusterLink {
     }
     const { signal } = options;
     let unsent = command;
-    let last = "";
     while (!signal.aborted) {
-      const connecting = this.connect(last, options);
+      const connecting = this.connect(handled.id, options);
       if (this.session === "") {
         const opened = () => {
           if (this.opening === opening) this.opening = undefined;
@@ -243,7 +283,7 @@ class ClusterLink {
       }
       const socket = await connecting;
       const disconnect = () => socket.abort.abort();
-      const before = last;
+      const before = handled.id;
       signal.addEventListener("abort", disconnect);
       try {
         if (signal.aborted) return;
@@ -252,9 +292,10 @@ class ClusterLink {
         unsent = undefined;
         for await (const { id, data } of serverSentEvents(socket)) {
           yield data;
-          last = id;
-          if (Number(id.slice(id.lastIndexOf(".") + 1)) % this.acknowledgesEvery !== 0) continue;
-          // If this fails, the next connection begins after `last`, which acknowledges it too.
+          handled.id = id;
+          const number = Number(id.slice(id.lastIndexOf(".") + 1));
+          if (this.isWorker && number % WORKER_ACKNOWLEDGES_EVERY !== 0) continue;
+          // If this fails, the next connection begins after this event, which acknowledges it too.
           if (!(await this.acknowledge(socket, id))) break;
         }
       } finally {
@@ -262,7 +303,7 @@ class ClusterLink {
         disconnect();
       }
       this.node += 1;
-      if (last === before) await sleep(100, signal);
+      if (handled.id === before) await sleep(100, signal);
     }
   }
 
@@ -278,8 +319,10 @@ class ClusterLink {
       this.session = response.headers.get("quorate-session") ?? "";
       return { url, response, abort };
     };
-    // Only the response names a new session, and without the name it cannot be closed.
-    return this.retry(options, attempt, this.session === "" ? 1000 : 0);
+    if (this.session !== "") return this.retry(options, attempt);
+    // Only the response names a new session, and without the name it cannot be closed. With
+    // capabilities, it would get work until it expires.
+    return this.retry(options, attempt, 1000, this.capabilities !== "");
   }
 
   /** Opens a stream of live queries. `abort` ends it. */
@@ -331,12 +374,13 @@ class ClusterLink {
 
   /**
    * Tries one node after the other, until one answers or the time is over. A cancelled attempt has
-   * `grace` milliseconds to finish.
+   * `grace` milliseconds to finish. With `isPatient`, each node gets the longest time.
    */
   private async retry<T>(
     options: Options,
     attempt: (url: string, abort: AbortController) => Promise<T>,
     grace = 0,
+    isPatient = false,
   ): Promise<T> {
     const { signal } = options;
     const retries = new CallRetries(this, options, "no");
@@ -345,7 +389,8 @@ class ClusterLink {
       const url = this.urlOf(this.node);
       const abort = new AbortController();
       const left = Math.max(retries.deadline - Date.now(), 1);
-      let timer = setTimeout(() => abort.abort(), Math.min(left, SILENCE_MAX));
+      const limit = isPatient ? SILENCE_MAX : this.openingTime(retries.silences);
+      let timer = setTimeout(() => abort.abort(), Math.min(left, limit));
       const cancel = () => {
         clearTimeout(timer);
         timer = setTimeout(() => abort.abort(), grace);
@@ -355,9 +400,10 @@ class ClusterLink {
       try {
         return await attempt(url, abort);
       } catch (error) {
+        if (error instanceof AttemptFailure) failure = error;
+        else failure = abort.signal.aborted ? silenceFailure(url) : connectionFailure(url, error);
         abort.abort();
         if (error instanceof QuorateError) throw error;
-        failure = error instanceof AttemptFailure ? error : connectionFailure(url, error);
       } finally {
         clearTimeout(timer);
         signal?.removeEventListener("abort", cancel);
@@ -375,12 +421,15 @@ class ClusterLink {
     signal: AbortSignal,
     { keepalive = false, wasRefused = false } = {},
   ): Promise<globalThis.Response> {
-    const isRenewable = typeof this.options.token === "function";
-    let token = signal.aborted ? undefined : this.token(wasRefused);
+    const { isRenewable } = this.tokens;
+    let token = signal.aborted ? undefined : this.tokens.present(wasRefused);
     if (typeof token === "object")
       token = await Promise.race([token, aborted(signal).then(() => "")]);
     if (isRenewable && signal.aborted) {
-      throw new AttemptFailure("timeout", "the token function does not return", "attempt", true);
+      const message = "the token function does not return";
+      throw Object.assign(new AttemptFailure("timeout", message, "attempt", true), {
+        isSilence: true,
+      });
     }
     const response = await this.request(url, fields, token, body, signal, keepalive);
     if (response.ok) return response;
@@ -418,18 +467,4 @@ class ClusterLink {
   }
 }
 
-/** Calls the token function of a client. */
-async function askForToken(source: () => unknown): Promise<string> {
-  let token: unknown;
-  try {
-    token = await source();
-  } catch (error) {
-    throw new AttemptFailure("no-token", `the token function failed: ${error}`, "call", true);
-  }
-  // Without any token, `quorate dev` would take the page for a client.
-  if (token === null) return "visitor";
-  if (typeof token === "string" && token !== "") return token;
-  throw new AttemptFailure("no-token", "the token function returned no token", "call", true);
-}
-
-export { ClusterLink };
+export { ClusterLink, type LinkOptions };

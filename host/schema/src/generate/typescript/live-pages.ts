@@ -1,4 +1,8 @@
 // A live list that consists of pages. Each page ends where the next one begins, so no row is lost or repeated.
+//
+// Each page is a live query. The list takes their answers only when all pages have one. If a page
+// has outgrown its answer, it is split, and the list is *changing*: it shows its old items until the
+// new pages have answered. An empty page joins the next one.
 
 import type { QuorateLiveQuery } from "./client.ts";
 import type { QuorateError } from "./errors.ts";
@@ -123,5 +127,5 @@ class LivePages<T> {
   }
 }
 
-export type { PageArguments, PageQuery, QuoratePagesState };
+export type { PageAnswer, PageArguments, PageQuery, QuoratePagesState };
 export { LivePages, NO_PAGES };

@@ -1,7 +1,18 @@
 // Keeps up to 64 live queries connected, through one request after the other.
 //
-// A request cannot change its queries. So after a change it is replaced, but only once it has answered.
-// Otherwise queries that begin faster than a round trip would keep all others from their answers.
+// A stream is in one of three states:
+//
+// - *Opening*: its request waits for the first answers.
+// - *Following*: the request has answered, and brings changes.
+// - *Backoff*: the request has failed, and the next one goes to the next node.
+//
+// A request cannot change its queries. So a change makes it *outdated*, and it is replaced, but only
+// once it has answered. Otherwise queries that begin faster than a round trip would keep all others
+// from their answers.
+//
+// A node refuses a whole request for one query that is too large or too slow. The queries that no
+// request has answered yet are then *suspects*. Each further request has only half of them, until a
+// single one is left, and that query fails.
 
 import { sleep } from "./environment.ts";
 import { AttemptFailure, connectionFailure, finalError, problem, QuorateError } from "./errors.ts";
@@ -15,7 +26,7 @@ const LIVE_BACKOFF_MAX = 5_000;
 /** Time for which the event of a command may follow its response, in milliseconds. */
 const EVENT_TIME = 100;
 /** Refusals of a whole request that a single query can cause. */
-const QUERY_FAILURE = /^(too-slow|too-large|invalid-request|http status 413)/;
+const QUERY_FAILURE = /^(too-slow|too-large|invalid-request)/;
 
 class LiveStream {
   /** The subscriptions by the JSON of their query. The stream ends with the last one. */
@@ -33,6 +44,8 @@ class LiveStream {
   private accepted = new Set<string>();
   /** Limit for the other queries in a request. It halves until the cause of a refusal is found. */
   private suspectsMax = Infinity;
+  /** Number of requests in a row whose node did not respond in time. */
+  private silences = 0;
   /** Number of the present request. */
   private request = 0;
   /** Log index of the newest answers. */
@@ -158,7 +171,12 @@ class LiveStream {
     const abort = new AbortController();
     const replacement = new AbortController();
     replacement.signal.addEventListener("abort", () => abort.abort());
-    const timer = setTimeout(() => abort.abort(), SILENCE_MAX);
+    const answerTimer = setTimeout(() => abort.abort(), SILENCE_MAX);
+    const giveUp = () => {
+      this.silences += 1;
+      abort.abort();
+    };
+    const responseTimer = setTimeout(giveUp, connection.link.openingTime(this.silences));
     this.abort = replacement;
     this.request += 1;
     this.isOpening = true;
@@ -168,6 +186,7 @@ class LiveStream {
     let socket: EventSocket | undefined;
     try {
       socket = await connection.link.openLive(url, body, abort, isExpired);
+      clearTimeout(responseTimer);
       for await (const { id, type, data } of serverSentEvents(socket)) {
         if (replacement.signal.aborted) break;
         if (type === "end") throw this.reasonOfEnd(data);
@@ -178,7 +197,8 @@ class LiveStream {
         }
         this.deliver(Number(id), parse(data), readers);
         if (!this.isOpening) continue;
-        clearTimeout(timer);
+        clearTimeout(answerTimer);
+        this.silences = 0;
         this.isOpening = false;
         this.accepted = new Set(queries);
         if (this.isOutdated) replacement.abort();
@@ -189,7 +209,8 @@ class LiveStream {
         failure = new AttemptFailure(error.type, error.message, "call", true);
       } else failure = error instanceof AttemptFailure ? error : connectionFailure(url, error);
     }
-    clearTimeout(timer);
+    clearTimeout(answerTimer);
+    clearTimeout(responseTimer);
     abort.abort();
     const heard = this.isOpening ? undefined : socket?.heard;
     this.isOpening = false;

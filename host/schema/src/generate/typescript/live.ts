@@ -1,4 +1,8 @@
 // Live queries: their loops, and their distribution over streams.
+//
+// A subscription is connected or not, as its stream reports, until it ends. It holds at most one
+// unread result: a newer answer or error replaces it, so a slow loop never falls behind. A failed
+// connection becomes an error only if it is a refusal, or has lasted for the timeout.
 
 import type { QuorateLiveOptions, QuorateLiveQuery } from "./client.ts";
 import { type AttemptFailure, finalError, problem, QuorateError } from "./errors.ts";

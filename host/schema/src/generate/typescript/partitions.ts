@@ -5,6 +5,7 @@ import { QuorateError } from "./errors.ts";
 import { ClusterLink } from "./link.ts";
 import { LiveConnection } from "./live.ts";
 import { encode, isObject, parse, shapeOf } from "./shapes.ts";
+import { ClientTokens } from "./tokens.ts";
 
 /** The addresses of a service with partitions. */
 interface QuoratePartitions {
@@ -25,9 +26,10 @@ function partitionClients(
   urls: string | string[] | QuoratePartitions,
   options: QuorateClientOptions,
 ): PartitionClient[] {
+  const tokens = new ClientTokens(options.token);
   const client = (nodes: string | readonly string[], place: string) => {
     const trimmed = [nodes].flat().map((url) => url.replace(/\/+$/, ""));
-    const link = new ClusterLink(trimmed, { ...options }, place);
+    const link = new ClusterLink(trimmed, { ...options }, tokens, place);
     return { link, live: new LiveConnection(link) };
   };
   if (typeof urls === "string") return [client(urls, "")];

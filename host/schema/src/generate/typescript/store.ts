@@ -1,7 +1,14 @@
 // The state of live queries and commands, in the form that frameworks for user interfaces read.
+//
+// A source has no entry until its first listener. The entry then runs the live queries behind the
+// source, and *lingers* for a few seconds after the last listener has gone. Changes are collected,
+// and published together in a microtask, so that no listener sees half of an event.
+//
+// A store belongs to one user. Its commands fail if the token function returns that of another.
 
-import type { Options, Quorate, QuorateLiveQuery } from "./client.ts";
+import type { Quorate, QuorateLiveQuery } from "./client.ts";
 import { QuorateError } from "./errors.ts";
+import type { LinkOptions } from "./link.ts";
 import {
   type LiveConnection,
   LiveSubscription,
@@ -16,6 +23,7 @@ import {
   type QuoratePagesState,
 } from "./live-pages.ts";
 import { type PartitionClient, routeCall } from "./partitions.ts";
+import { type ClientTokens, userOf } from "./tokens.ts";
 
 /** Time for which a query outlasts its last reader, in milliseconds. */
 const LINGER_TIME = 5_000;
@@ -77,11 +85,17 @@ class QuorateStore {
   private readonly changed = new Set<string>();
   private readonly subscriptions = new Map<LiveSubscription, LiveConnection>();
   private readonly lists = new Map<{ isChanging: boolean }, LiveConnection>();
+  private readonly tokens: ClientTokens | undefined;
+  /** The token from which `user` was read. At first, it is one from before this store. */
+  private seenToken: ClientTokens["newest"];
+  private user: string | undefined;
   private isClosed = false;
 
   constructor(client: Quorate<never, unknown>) {
     this.client = client;
     this.partitions = (client as unknown as { $clients: PartitionClient[] }).$clients;
+    this.tokens = this.partitions[0]?.link.tokens;
+    this.seenToken = this.tokens?.newest;
     const read = () => {
       const states = [...this.subscriptions].map(([it]) =>
         it.ending ? undefined : it.isConnected,
@@ -135,15 +149,15 @@ class QuorateStore {
     // The index and the partition stay unknown for a function that is no method of the client.
     let index = Infinity;
     let { partitions } = this;
-    type Traced = Options & { onIndex?(index: number): void };
+    const $user = this.learnUser();
     const client = this.client as unknown as { call(...parts: unknown[]): unknown };
-    const call = (path: string, content: unknown, returns: unknown, options?: Traced) => {
+    const call = (path: string, content: unknown, returns: unknown, options?: LinkOptions) => {
       const onIndex = (known: number) => {
         index = known;
         partitions = [routeCall(this.partitions, "command", path, content)];
         options?.onIndex?.(known);
       };
-      return client.call(path, content, returns, { ...options, onIndex });
+      return client.call(path, content, returns, { ...options, onIndex, $user });
     };
     const result = await command.apply(Object.assign(Object.create(client), { call }), parts);
     await Promise.all(partitions.map(({ live }) => this.include(live, index)));
@@ -152,8 +166,18 @@ class QuorateStore {
 
   /** Ends the queries without a listener, and each other one with its last listener. */
   close(): void {
+    this.learnUser();
     this.isClosed = true;
     for (const key of this.lingering.keys()) this.drop(key);
+  }
+
+  /** Returns the user of the newest token. Tokens after `close` are those of the next store. */
+  private learnUser(): string | undefined {
+    const newest = this.tokens?.newest;
+    if (this.isClosed || newest === undefined || newest === this.seenToken) return this.user;
+    this.seenToken = newest;
+    this.user = userOf(newest.token);
+    return this.user;
   }
 
   private async include(live: LiveConnection, index: number): Promise<void> {

@@ -1,6 +1,18 @@
 // A worker for the typed jobs of a module.
+//
+// A worker has one session in each partition, and opens another if it ends. Each request of the
+// module starts an attempt, which goes through these steps:
+//
+// 1. It confirms the offer. The module counts the attempt only from then on.
+// 2. It waits for an earlier attempt at the same job, and for a free slot.
+// 3. The handler runs.
+// 4. It reports the outcome, until the module takes a report.
+//
+// The lease is renewed during steps 2 and 3. If the module says that the job is no longer assigned
+// to this session, the attempt is *lost*, and sends nothing more. A worker that is *stopping*
+// finishes the handlers that run, and gives all other jobs back by closing its session.
 
-import { aborted, sleep } from "./environment.ts";
+import { aborted, randomDigits, sleep } from "./environment.ts";
 import { QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { decode, parse, shapeOf } from "./shapes.ts";
@@ -36,7 +48,24 @@ interface JobRequest {
   key: string;
   attempt: bigint;
   "lease-seconds": bigint;
+  /** True if the worker must confirm the job before it begins. */
+  offer?: boolean;
   payload: unknown;
+}
+
+interface JobReport {
+  outcome: "begun" | "ready" | "running" | "done" | "failed" | "given-up";
+  result?: unknown;
+  error?: string | undefined;
+  later?: boolean;
+}
+
+/** The newest attempt at a job in one session. */
+interface JobTurn {
+  readonly key: string;
+  readonly lost: AbortController;
+  /** Settles when the attempt has ended or is lost. */
+  readonly ended: Promise<unknown>;
 }
 
 const NOT_ASSIGNED = 0xffff_000a;
@@ -98,28 +127,22 @@ class JobWorker {
   /** Starts the jobs of one session after the other. */
   private async read(link: ClusterLink, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      const session = link.fork({ "work-on": this.name, "work-slots": `${this.concurrency}` });
-      // A node sends up to 10 requests ahead, and each acknowledgement is an entry of the log.
-      session.acknowledgesEvery = 5;
-      // A session outlasts an outage, but its new stream repeats the last requests.
-      const recent: string[] = [];
-      const turns = new Map<bigint, Promise<unknown>>();
+      const slots = `${this.concurrency}`;
+      const session = link.fork({
+        "work-on": this.name,
+        "work-slots": slots,
+        "work-confirms": "yes",
+      });
+      session.isWorker = true;
+      // A session outlasts an outage, and its new stream must not repeat the last requests.
+      const handled = { id: "" };
+      const turns = new Map<bigint, JobTurn>();
       try {
         while (!signal.aborted) {
           try {
-            for await (const data of session.events(undefined, { signal })) {
+            for await (const data of session.events(undefined, { signal }, handled)) {
               const request = (parse(data) as Record<string, JobRequest> | null)?.[this.tag];
-              if (!request || recent.includes(`${request.id} ${request.attempt}`)) continue;
-              if (recent.push(`${request.id} ${request.attempt}`) > 64) recent.shift();
-              const lost = new AbortController();
-              const attempt = this.attempt(session, request, lost, turns.get(request.id));
-              const turn = Promise.race([attempt, aborted(lost.signal)]);
-              this.attempts.add(attempt);
-              turns.set(request.id, turn);
-              void attempt.then(() => {
-                this.attempts.delete(attempt);
-                if (turns.get(request.id) === turn) turns.delete(request.id);
-              });
+              if (request) this.start(session, request, turns);
             }
           } catch (error) {
             if (signal.aborted) return;
@@ -134,6 +157,21 @@ class JobWorker {
         await session.close().catch(() => {});
       }
     }
+  }
+
+  private start(session: ClusterLink, request: JobRequest, turns: Map<bigint, JobTurn>): void {
+    const earlier = turns.get(request.id);
+    // After a reinstallation, numbers begin again. The old result must not end the new job.
+    if (earlier?.key !== request.key) earlier?.lost.abort();
+    const lost = new AbortController();
+    const attempt = this.attempt(session, request, lost, earlier?.ended);
+    const turn = { key: request.key, lost, ended: Promise.race([attempt, aborted(lost.signal)]) };
+    this.attempts.add(attempt);
+    turns.set(request.id, turn);
+    void attempt.then(() => {
+      this.attempts.delete(attempt);
+      if (turns.get(request.id) === turn) turns.delete(request.id);
+    });
   }
 
   private get tag(): string {
@@ -153,21 +191,32 @@ class JobWorker {
     const [id, attempt] = [Number(request.id), Number(request.attempt)];
     const job = { id, key: request.key, attempt, signal: lost.signal, giveUp };
     /** Returns the refusal, if there is one. */
-    const send = async (report: object): Promise<unknown> => {
+    const send = async (report: JobReport, key = ""): Promise<unknown> => {
       try {
-        await session.call(`/${this.tag}`, { job: id, ...report }, REPORT_OPTIONS);
+        await session.call(`/${this.tag}`, { job: id, ...report }, { ...REPORT_OPTIONS, key });
         return undefined;
       } catch (error) {
         this.onError(error, job);
         if (!(error instanceof QuorateError)) return error;
-        if (error.code === NOT_ASSIGNED || error.type === "session-ended") lost.abort();
-        const isRefused = error.code !== undefined || REPORT_REFUSED.test(error.type);
-        if (lost.signal.aborted || isRefused) return error;
+        const isOver = error.code === NOT_ASSIGNED || error.type === "session-ended";
+        if (isOver) lost.abort();
+        if (isOver || error.code !== undefined || REPORT_REFUSED.test(error.type)) return error;
+        // Without this report, the worker would get no more jobs.
+        if (lost.signal.aborted && report.outcome !== "ready") return error;
         if (this.isStopping) return lost.abort();
         await sleep(1000, undefined);
-        return send(report);
+        return send(report, key);
       }
     };
+    // An offer that is not confirmed goes to another worker.
+    if (request.offer && this.isStopping) return;
+    // The module takes only one confirmation, so its repeats need the same idempotency key.
+    const confirm = () => send({ outcome: "begun" }, `quorate-${randomDigits()}`);
+    if (request.offer && (await confirm()) !== undefined) {
+      // The module has taken the offer back. Or it was rolled back, and knows no offers.
+      await send({ outcome: lost.signal.aborted ? "ready" : "running" });
+    }
+    if (lost.signal.aborted) return;
     let isRenewing = false;
     const renew = async () => {
       if (isRenewing || lost.signal.aborted) return;
@@ -177,7 +226,7 @@ class JobWorker {
     };
     const renewals = setInterval(renew, Math.min(Number(request["lease-seconds"]), 3600) * 333);
     // A worker that was blocked for a whole lease gets the job again, but its first result counts.
-    if (attempt > 1) {
+    if (attempt > 1 && (earlier !== undefined || !request.offer)) {
       await earlier;
       await send({ outcome: "running" });
     }
@@ -198,10 +247,7 @@ class JobWorker {
     }
   }
 
-  private async handle(
-    payload: unknown,
-    job: QuorateJob,
-  ): Promise<{ outcome: string; result?: unknown; error?: string }> {
+  private async handle(payload: unknown, job: QuorateJob): Promise<JobReport> {
     try {
       const result = await this.handler(decode(payload, shapeOf(`job/${this.name}`)) as never, job);
       return { outcome: "done", result };

@@ -1,9 +1,10 @@
 // Checks the hooks in a browser, against module.ts. react.js calls `check`.
 
-import { StrictMode, useLayoutEffect } from "react";
+import { type ComponentType, lazy, StrictMode, Suspense, useLayoutEffect } from "react";
 import { flushSync } from "react-dom";
-import { createRoot } from "react-dom/client";
-import Shop, { QuorateProvider, skip, useCommand, useConnection, useLive, usePages } from "./client";
+import { createRoot, hydrateRoot } from "react-dom/client";
+import { renderToString } from "react-dom/server";
+import Shop, { QuorateProvider, QuorateStore, skip, useCommand, useConnection, useLive, usePages } from "./client";
 
 function same(actual: unknown, expected: unknown): void {
   const [left, right] = [JSON.stringify(actual), JSON.stringify(expected)];
@@ -88,6 +89,55 @@ async function checkPages(seed: number): Promise<void> {
   }
 }
 
+/** A part of the page is hydrated after the live answers have come. */
+async function checkHydration(url: string): Promise<void> {
+  const shop = new Shop(url, { token: "dev:carl" });
+  await shop.change({ add: [1], remove: [] });
+  const [all, page] = [await shop.query.all(), await shop.query.notes({ after: null, until: null })];
+  await shop.change({ add: [2], remove: [] });
+  function Notes() {
+    const { data } = useLive(shop.live.all, undefined, { initial: all });
+    const { items } = usePages(shop.live.notes, undefined, { initial: page });
+    const plain = useLive(shop.live.all).data;
+    return `[${data} ${items} ${plain} ${useConnection().isConnected}]`;
+  }
+  const app = (Late: ComponentType) => (
+    <StrictMode>
+      <QuorateProvider client={shop}>
+        <Notes />
+        <Suspense>
+          <Late />
+        </Suspense>
+      </QuorateProvider>
+    </StrictMode>
+  );
+  const element = document.createElement("div");
+  element.innerHTML = renderToString(app(Notes));
+  same(element.textContent, "[1 1 undefined undefined]".repeat(2));
+  const live = "[1,2 1,2 1,2 true]";
+  const Late = lazy(() => until(() => element.textContent?.startsWith(live)).then(() => ({ default: Notes })));
+  const errors: string[] = [];
+  const root = hydrateRoot(element, app(Late), { onRecoverableError: (error) => errors.push(`${error}`) });
+  await until(() => element.textContent === live.repeat(2));
+  same(errors, []);
+  root.unmount();
+}
+
+/** The token of a command comes only after another user has signed in. */
+async function checkLateToken(url: string): Promise<void> {
+  let token = Promise.resolve("dev:dora");
+  const shop = new Shop(url, { token: () => token });
+  const store = new QuorateStore(shop);
+  const add = (id: number) => store.run(shop.change, { add: [id], remove: [] });
+  await add(1);
+  token = new Promise((resolve) => setTimeout(resolve, 10, "dev:emil"));
+  const late = typeOf(add(2));
+  store.close();
+  same([await late, await typeOf(add(3)), await shop.query.all()], ["other-user", "other-user", []]);
+  await new QuorateStore(shop).run(shop.change, { add: [4], remove: [] });
+  same(await shop.query.all(), [4]);
+}
+
 async function check([url, seed]: [string, number]): Promise<void> {
   let user = "ann";
   const shop = new Shop(url, { token: () => `dev:${user}` });
@@ -103,6 +153,8 @@ async function check([url, seed]: [string, number]): Promise<void> {
       ),
     );
   await checkDates(shop);
+  await checkHydration(url);
+  await checkLateToken(url);
   render();
   await until(() => shown().pages.isDone && shown().connection.isConnected);
   same([shown().all.data, shown().skipped.data, shown().invalid.error?.type], [[], null, "invalid-payload"]);

@@ -1,0 +1,230 @@
+// Runs writers in a world of faults, and compares what they were told with the journal of the module.
+// The arguments are a seed, the CLI, Python, and the first of 100 free ports.
+//
+// A proxy loses, delays and repeats requests, refuses tokens, and passes some to a node without data. Twice, all
+// writers are suspended until the cluster has forgotten their responses. Their clocks see only seconds of that.
+
+const assert = require("node:assert");
+const { execFileSync, spawn } = require("node:child_process");
+const { once } = require("node:events");
+const { openSync, renameSync, writeFileSync } = require("node:fs");
+const { createServer, request } = require("node:http");
+const { buffer, text } = require("node:stream/consumers");
+const { setTimeout: sleep } = require("node:timers/promises");
+const { seeded } = require("./relay.js");
+
+const [seed, quorate, python, firstPort] = process.argv.slice(2);
+const random = seeded(Number(seed));
+const NODE = Number(firstPort) + 50;
+const EMPTY_NODE = Number(firstPort) + 90;
+/** Number of requests between two suspends. */
+const ROUND = 250;
+
+function start(program, args, options) {
+  const child = spawn(program, args, options);
+  process.on("exit", () => child.kill("SIGKILL"));
+  return child;
+}
+
+async function waitFor(what, attempt) {
+  for (let count = 0; count < 1200; count++) {
+    if (await attempt()) return;
+    await sleep(200);
+  }
+  assert.fail(`waited in vain until ${what}`);
+}
+
+/** Returns `undefined` if the connection fails. */
+function send(port, { url, headers, body }) {
+  return new Promise((resolve) => {
+    const options = { host: "127.0.0.1", port, path: url, method: "POST", headers, agent: false };
+    const read = async (response) => ({ head: response, body: await text(response) });
+    const sent = request(options, (response) => read(response).then(resolve, () => resolve()));
+    sent.on("error", () => resolve()).end(body);
+  });
+}
+
+let minutes = 0;
+function setClock() {
+  writeFileSync("clock.new", `+${61 * minutes}`);
+  renameSync("clock.new", "clock");
+}
+
+const readJournal = () => send(NODE, { url: "/v1/query/all" });
+
+async function startNodes() {
+  setClock();
+  const library = execFileSync("faketime", ["-f", "+0", "printenv", "LD_PRELOAD"], { encoding: "utf8" });
+  const clock = { LD_PRELOAD: library.trim(), FAKETIME_TIMESTAMP_FILE: "clock", FAKETIME_NO_CACHE: "1" };
+  const log = openSync("nodes.log", "a");
+  const stdio = ["ignore", log, log];
+  const flags = ["--nodes", "1", "--module", "journal.wasm", "--data-dir", "data", "--client-port", firstPort];
+  start(quorate, ["dev", ...flags], { stdio, env: { ...process.env, ...clock } });
+  const address = (offset) => `127.0.0.1:${EMPTY_NODE + offset}`;
+  const configuration = `
+    node = { id = 2, data-dir = "empty" }
+    listen = { http = "${address(0)}", admin = "${address(1)}", client = "tcp://${address(2)}", raft = "tcp://${address(3)}" }
+    cluster.peers = { 1 = "tcp://${address(4)}", 2 = "tcp://${address(3)}", 3 = "tcp://${address(5)}" }
+    genesis.module = "journal.wasm"`;
+  writeFileSync("empty.toml", configuration);
+  start(quorate, ["serve", "--config", "empty.toml"], { stdio });
+  await waitFor("the node serves", async () => (await readJournal())?.head.statusCode === 200);
+  await waitFor("the empty node listens", () => send(EMPTY_NODE, { url: "/" }));
+}
+
+/** Advances the clock of the node, until it runs a command again whose idempotency key lasts for minutes. */
+async function forgetResponses() {
+  const headers = { authorization: "Bearer dev:probe", "idempotency-key": `quorate-${minutes}` };
+  const probe = async () =>
+    (await send(NODE, { url: "/v1/call/note", headers, body: '"probe"' }))?.head.headers["quorate-index"];
+  let first;
+  await waitFor("the probe has run", async () => {
+    first = await probe();
+    return first;
+  });
+  await waitFor("the probe runs again", async () => {
+    minutes += 1;
+    setClock();
+    await sleep(400);
+    return ((await probe()) ?? first) !== first;
+  });
+}
+
+const seen = [];
+let outageEnd = 0;
+let losesAllResponses = false;
+let isCalm = false;
+
+/** Each of these returns the response that the client gets, if any. */
+const FAULTS = [
+  async function loseRequest() {},
+  async function loseResponse(call) {
+    await send(NODE, call);
+  },
+  async function repeat(call) {
+    await send(NODE, call);
+    return send(NODE, call);
+  },
+  async function repeatWhileTheClusterIsDown(call) {
+    await send(NODE, call);
+    outageEnd = Date.now() + 600;
+    return send(EMPTY_NODE, call);
+  },
+  async function meetEmptyNode(call) {
+    return send(EMPTY_NODE, call);
+  },
+  async function deliverLate(call) {
+    await sleep(3000 * random());
+    return send(NODE, call);
+  },
+];
+
+async function pass(incoming, response) {
+  const body = await buffer(incoming).catch(() => undefined);
+  if (body === undefined) return;
+  const call = { url: incoming.url, headers: incoming.headers, body };
+  let answer;
+  if (!isCalm && random() < 0.05) {
+    const problem = { type: "urn:quorate:unauthorized", applied: "no" };
+    return response.writeHead(401).end(JSON.stringify(problem));
+  }
+  if (losesAllResponses) await send(NODE, call);
+  else if (Date.now() < outageEnd) answer = await send(EMPTY_NODE, call);
+  else if (isCalm || random() < 0.8) answer = await send(NODE, call);
+  else answer = await FAULTS[Math.floor(random() * FAULTS.length)](call);
+  seen.push({ call, isApplied: answer?.body.includes('"status":200') });
+  if (answer === undefined) response.destroy();
+  else response.writeHead(answer.head.statusCode, answer.head.headers).end(answer.body);
+}
+
+async function startProxy() {
+  const server = createServer(pass).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  return `http://127.0.0.1:${server.address().port}`;
+}
+
+function startWriters(urls) {
+  const commands = [
+    ["node", "writer.js", "ordered", seed],
+    ["node", "writer.js", "unordered", seed],
+    [python, "writer.py", "blocking", seed, "60"],
+    [python, "writer.py", "blocking-hasty", seed, "0.5"],
+    [python, "writer.py", "asyncio", seed, "60"],
+    [python, "writer.py", "asyncio-hasty", seed, "0.5"],
+  ];
+  return commands.map(([program, ...args]) => {
+    const child = start(program, [...args, ...urls], { stdio: ["ignore", "pipe", "inherit"] });
+    return { child, output: text(child.stdout), exit: once(child, "exit") };
+  });
+}
+
+async function suspend(writers) {
+  losesAllResponses = true;
+  const count = seen.length;
+  await waitFor("responses are lost", () => seen.length > count + 20);
+  for (const { child } of writers) child.kill("SIGSTOP");
+  await forgetResponses();
+  losesAllResponses = false;
+  for (const { child } of writers) child.kill("SIGCONT");
+}
+
+/** Sends earlier requests again, as a browser does that wakes. */
+async function repeatOldRequests() {
+  await forgetResponses();
+  const old = seen.filter(({ isApplied }) => isApplied).slice(-20);
+  let answers = "";
+  for (const { call } of old) answers += (await send(NODE, call))?.body;
+  assert.match(answers, /too-late/);
+}
+
+function check(records, journal) {
+  const effects = journal.filter((entry) => entry !== null && entry[0].id !== "probe");
+  const notes = effects.map(([, { note }]) => note);
+  const previous = new Map();
+  for (const record of records.toSorted((a, b) => a.number - b.number)) {
+    const { name, number, user, applied, response } = record;
+    const note = `${name} ${number}`;
+    const position = notes.indexOf(note);
+    const context = JSON.stringify(record);
+    assert.equal(notes.lastIndexOf(note), position, `it took effect twice: ${context}`);
+    if (applied === "yes") assert.deepEqual(response, { note }, context);
+    if (applied !== "unknown") assert.equal(position >= 0, applied === "yes", `applied is wrong: ${context}`);
+    if (position < 0) continue;
+    assert.equal(effects[position][0].id, user, `it ran as another user: ${context}`);
+    if (name === "unordered") continue;
+    // Each user has an order of its own, which includes the commands that were given up.
+    for (const order of applied === "yes" ? [name, `${name} of ${user}`] : [`${name} of ${user}`]) {
+      assert.ok(position > (previous.get(order) ?? -1), `it is out of order: ${context}`);
+      previous.set(order, position);
+    }
+  }
+  const counts = {};
+  for (const { name, type = "success" } of records) {
+    assert.match(type, /^(success|timeout|aborted|too-late|other-user|unauthorized|too-many-requests)$/);
+    counts[name] ??= {};
+    counts[name][type] = (counts[name][type] ?? 0) + 1;
+  }
+  console.log(counts);
+  const served = Object.values(counts).filter(({ success }) => success > 0);
+  assert.equal(served.length, 6, "each writer has succeeded");
+}
+
+async function main() {
+  await startNodes();
+  const writers = startWriters([await startProxy(), await startProxy()]);
+  for (let round = 1; round <= 3; round++) {
+    await waitFor("the writers go on", () => seen.length > round * ROUND);
+    if (round < 3) await suspend(writers);
+  }
+  isCalm = true;
+  writeFileSync("stop", "");
+  const records = [];
+  for (const { output, exit } of writers) {
+    assert.deepEqual(await exit, [0, null]);
+    records.push(...(await output).trim().split("\n").map(JSON.parse));
+  }
+  await repeatOldRequests();
+  check(records, JSON.parse((await readJournal()).body));
+  process.exit();
+}
+main();

@@ -1,0 +1,62 @@
+"""Sends commands until the file `stop` exists, and prints a line for each. See world.js."""
+
+import asyncio
+import contextlib
+import itertools
+import json
+import os
+import random
+import sys
+import time
+
+from client import AsyncJournal, Journal, QuorateError
+
+name, seed, timeout, *urls = sys.argv[1:]
+choices = random.Random(seed)
+numbers = itertools.count()
+tokens = itertools.count()
+user = "ann"
+
+
+def token():
+    global user
+    present = f"dev:{user}?renewal={next(tokens) // 8}"
+    if choices.random() < 0.2:
+        user = choices.choice(["ann", "bob"])
+    return present
+
+
+@contextlib.contextmanager
+def recorded():
+    record = {"name": name, "number": next(numbers), "user": user, "applied": "yes"}
+    try:
+        yield record
+    except QuorateError as error:
+        record |= {"type": error.type, "applied": error.applied, "message": str(error)}
+    print(json.dumps(record), flush=True)
+
+
+def write_blocking():
+    journal = Journal(*urls, token=token, timeout=float(timeout))
+    while not os.path.exists("stop"):
+        with recorded() as record:
+            record["response"] = journal.note(f"{name} {record['number']}")
+        time.sleep(0.1 * choices.random())
+
+
+async def write_in_loop():
+    journal = AsyncJournal(*urls, token=token, timeout=float(timeout))
+
+    async def write():
+        with recorded() as record:
+            record["response"] = await journal.note(f"{name} {record['number']}")
+
+    while not os.path.exists("stop"):
+        await asyncio.gather(*(write() for _ in range(choices.choice([1, 1, 2, 6]))))
+        await asyncio.sleep(0.1 * choices.random())
+
+
+if name.startswith("blocking"):
+    write_blocking()
+else:
+    asyncio.run(write_in_loop())

@@ -1,0 +1,56 @@
+"""Uses kv in each way. through.ts describes the arguments."""
+
+import asyncio
+import contextlib
+import sys
+from collections.abc import Iterator
+
+from client import AsyncKv, Kv, QuorateError
+
+silent, slow, *urls = sys.argv[1:]
+
+
+@contextlib.contextmanager
+def refused_as_too_large() -> Iterator[None]:
+    try:
+        yield
+    except QuorateError as error:
+        assert (error.type, error.applied) == ("too-large", "no"), error
+    else:
+        raise AssertionError("the command has succeeded")
+
+
+def use_each_way(url: str) -> None:
+    kv, key = Kv(url), f"py {url}"
+    kv.set(key=key, value="0")
+    live = kv.live.get(key=key)
+    assert next(live) == "0"
+    stream = kv.stream({"watch": {"key": key}})
+    next(stream)
+    kv.set(key=key, value="1")
+    assert next(live) == "1"
+    assert next(stream) == {"value": {"key": key, "value": "1"}}
+    for mebibytes in (3, 40):
+        value = "v" * (mebibytes << 20)
+        with refused_as_too_large():
+            kv.set(key=key, value=value)
+        with refused_as_too_large():
+            asyncio.run(AsyncKv(url).set(key=key, value=value))
+
+
+async def pass_slow_and_silent_nodes(url: str) -> None:
+    """The timeout is shorter than the time after which a client gives a connection up."""
+    blocking = [Kv(silent, url, timeout=14) for _ in range(2)]
+    await asyncio.gather(
+        AsyncKv(slow, slow).set(key="py", value="1"),
+        AsyncKv(silent, url, timeout=14).set(key="py", value="1"),
+        anext(AsyncKv(silent, url, timeout=14).live.get(key="none")),
+        asyncio.to_thread(Kv(slow, slow).set, key="py", value="1"),
+        asyncio.to_thread(blocking[0].set, key="py", value="1"),
+        asyncio.to_thread(lambda: next(blocking[1].live.get(key="none"))),
+    )
+
+
+for url in urls:
+    use_each_way(url)
+asyncio.run(pass_slow_and_silent_nodes(urls[0]))

@@ -1,0 +1,51 @@
+// Uses kv in each way. The arguments are the URL of a server that never answers, that of a slow proxy, and
+// those of a node and of its other proxies.
+
+import { rejects, deepStrictEqual as same } from "node:assert";
+import Kv from "./client";
+
+const [silent = "", slow = "", ...urls] = process.argv.slice(2);
+
+async function useEachWay(url: string): Promise<void> {
+  const kv = new Kv(url);
+  const key = `ts ${url}`;
+  await kv.set({ key, value: "0" });
+  const live = kv.live.get({ key });
+  same((await live.next()).value, "0");
+  const stream = kv.stream({ watch: { key } });
+  await stream.next();
+  await kv.set({ key, value: "1" });
+  same((await live.next()).value, "1");
+  same((await stream.next()).value, { value: { key, value: "1" } });
+  await Promise.all([live.return(), stream.return()]);
+  // The client itself refuses only the last one, because it counts characters.
+  for (const value of ["v".repeat(2 << 20), "€".repeat(3 << 20), "v".repeat(40 << 20)]) {
+    const large = kv.set({ key, value });
+    await rejects(large, { type: "too-large", applied: "no" });
+  }
+}
+
+/** Each limit is shorter than the time after which a client gives a connection up. */
+async function passSilentNode(url: string): Promise<void> {
+  const client = () => new Kv([silent, url]);
+  const limit = { timeout: 14_000 };
+  const live = client().live.get({ key: "none" }, limit);
+  const stream = client().stream({ watch: { key: "slow ts" } }, limit);
+  const command = client().set({ key: "ts", value: "1" }, limit);
+  await Promise.all([command, client().query.get({ key: "ts" }, limit), live.next(), stream.next()]);
+  await Promise.all([live.return(), stream.return()]);
+}
+
+async function main(): Promise<void> {
+  const patient = new Kv([slow, slow]).compareAndSet({ key: "slow ts", expected: null, value: "1" });
+  same(await patient, { swapped: true, previous: null });
+  for (const url of urls) await useEachWay(url);
+  await passSilentNode(urls[0] ?? "");
+  hasFinished = true;
+}
+
+// Node.js ends without an error if a promise can never settle.
+let hasFinished = false;
+process.on("exit", () => same(hasFinished, true));
+AbortSignal.timeout(300_000).addEventListener("abort", () => same("an answer is missing", ""));
+main();
