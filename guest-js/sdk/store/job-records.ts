@@ -39,7 +39,7 @@ const KEYS: Record<string, KeyType<unknown>> = {
 };
 
 /** A session with capabilities. */
-const Worker = t.object({
+const workerFields = {
   session: t.uuid(),
   capabilities: t.array(t.string()),
   slots: t.u32(),
@@ -48,9 +48,14 @@ const Worker = t.object({
   since: t.uint(),
   /** The number of jobs that the worker has lost since its last report. */
   lost: t.u32(),
+};
+const Worker = t.object({
+  ...workerFields,
   /** The ones of `jobs` that the worker has not confirmed yet. Absent if it confirms no jobs. */
   offers: t.array(t.u64()).optional(),
 });
+/** `Worker` would store an absent `offers` as null. */
+const PlainWorker = t.object(workerFields);
 export type Worker = Infer<typeof Worker>;
 
 export const idKey = (id: bigint): Bytes => toIntegerKey(id, 8, false);
@@ -70,6 +75,7 @@ export class JobRecords<J> {
   /** The capability of all workers, if the jobs are typed. Older jobs may name another one. */
   readonly capability: string | undefined;
   private readonly workers: Values<Worker>;
+  private readonly plainWorkers: Values<Worker>;
 
   constructor(name: string, type: Type<Job<J>>, capability?: string) {
     this.name = name;
@@ -79,6 +85,7 @@ export class JobRecords<J> {
     this.workersPrefix = this.prefix + WORKER;
     this.values = valuesOf(name, type);
     this.workers = valuesOf(name, Worker);
+    this.plainWorkers = valuesOf(name, PlainWorker);
   }
 
   totals(): JobTotals {
@@ -177,7 +184,7 @@ export class JobRecords<J> {
   replaceWorker(session: Bytes, old: Worker | undefined, worker: Worker | undefined): void {
     for (const key of this.freeKeys(session, old)) remove(key);
     for (const key of this.freeKeys(session, worker)) put(key, "");
-    if (worker) put(this.workersPrefix + session, this.workers.encode(worker));
+    if (worker) put(this.workersPrefix + session, this.encodeWorker(worker));
     else remove(this.workersPrefix + session);
   }
 
@@ -193,6 +200,11 @@ export class JobRecords<J> {
     if (kind === JOB) this.values.decode(value);
     else if (kind === WORKER) this.workers.decode(value);
     else checkEmpty(this.name, value);
+  }
+
+  private encodeWorker(worker: Worker): Bytes {
+    const { offers, ...plain } = worker;
+    return offers ? this.workers.encode(worker) : this.plainWorkers.encode(plain);
   }
 
   private removeJob(id: Bytes): void {

@@ -58,14 +58,16 @@ export interface JobsInterface {
 class TypedScheduler<J, R> extends JobScheduler<J> {
   private readonly options: TypedJobsOptions<J, R>;
   private readonly request: AnyType;
+  private readonly offer: AnyType;
   private readonly results: Values<R>;
 
   constructor(records: JobRecords<J>, payload: AnyType<J>, options: TypedJobsOptions<J, R>) {
     super(records, options.onFailed);
-    const offer = t.boolean().optional();
-    const fields = { id: t.u64(), key: t.string(), attempt: t.u32(), leaseSeconds: t.u32(), offer, payload };
+    const head = { id: t.u64(), key: t.string(), attempt: t.u32(), leaseSeconds: t.u32() };
+    const tag = tagOf(this.name);
     this.options = options;
-    this.request = object({ [tagOf(this.name)]: object(fields, kebabCase) });
+    this.request = object({ [tag]: object({ ...head, payload }, kebabCase) });
+    this.offer = object({ [tag]: object({ ...head, offer: t.boolean(), payload }, kebabCase) });
     this.results = valuesOf(this.name, options.returns ?? (t.json() as AnyType as AnyType<R>));
   }
 
@@ -123,9 +125,10 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
   }
 
   protected send(_cx: Context, worker: Worker, { id, attempt, leaseSeconds, payload }: Job<J>): void {
-    const offer = worker.offers ? true : undefined;
-    const job = { id, key: this.ensureKey(id), attempt, leaseSeconds, offer, payload };
-    sendRequest([worker.session], encodeJson(this.request, { [tagOf(this.name)]: job }, "the job"));
+    const job = { id, key: this.ensureKey(id), attempt, leaseSeconds, payload };
+    const type = worker.offers ? this.offer : this.request;
+    const request = { [tagOf(this.name)]: worker.offers ? { ...job, offer: true } : job };
+    sendRequest([worker.session], encodeJson(type, request, "the job"));
   }
 
   protected override endPause(cx: Context, job: Job<J>): void {

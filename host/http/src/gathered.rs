@@ -116,6 +116,9 @@ pub(crate) async fn run(
         .take_until(async move { api.after(REQUEST_TIME_MAX, STOP_TIME_MAX).await })
         .ready_chunks(CALLS_MAX)
         .map(|lines| Ok::<_, Infallible>(Bytes::from(lines.concat())));
+    // The head waits for the first line, so that a lone call costs one packet.
+    let (first, rest) = Box::pin(lines).into_future().await;
+    let lines = futures::stream::iter(first).chain(rest);
     let content_type = [(header::CONTENT_TYPE, "application/x-ndjson")];
     Ok((content_type, UNBUFFERED, Body::from_stream(lines)).into_response())
 }
