@@ -4,6 +4,7 @@
 //! than its lease. 5 blocks the whole worker for that long, and 6 fails with something that is no usual error.
 //! At 7, the receiver of webhooks asks for a pause.
 
+use std::os::unix::fs::symlink;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::sync::mpsc::Receiver;
@@ -174,6 +175,11 @@ impl Payments {
         project.set_module(module);
         project.write("package.json", PACKAGE);
         project.write("worker/main.ts", WORKER);
+        // The worker imports a package of its workspace, whose entry is TypeScript.
+        project.write("shared/package.json", r#"{"type":"module","exports":"./index.ts"}"#);
+        project.write("shared/index.ts", "export const VERSION: number = 1;");
+        std::fs::create_dir(project.path("worker/node_modules")).unwrap();
+        symlink(project.path("shared"), project.path("worker/node_modules/shared")).unwrap();
         project.write("main.py", include_str!("workers/main.py"));
         let port = free_ports();
         let mut dev = project.quorate(&["dev", "--watch", "--client-port", &port.to_string()]);

@@ -1,8 +1,9 @@
 // The amount of a charge says what to do; see ../workers.rs.
 
+import { VERSION } from "shared";
 import Payments from "./client.ts";
 
-console.log("version 1");
+console.log(`version ${VERSION}`);
 await new Payments(process.env.QUORATE_URL ?? "").work.charges(
   async ({ amount }, job) => {
     console.log(`began ${amount}`);

@@ -174,7 +174,7 @@ async function repeatOldRequests() {
   const old = seen.filter(({ isApplied }) => isApplied).slice(-20);
   let answers = "";
   for (const { call } of old) answers += (await send(NODE, call))?.body;
-  assert.match(answers, /too-late/);
+  return answers;
 }
 
 function check(records, journal) {
@@ -223,8 +223,9 @@ async function main() {
     assert.deepEqual(await exit, [0, null]);
     records.push(...(await output).trim().split("\n").map(JSON.parse));
   }
-  await repeatOldRequests();
+  const answers = await repeatOldRequests();
   check(records, JSON.parse((await readJournal()).body));
+  assert.match(answers, /too-late/, "some repeats were too old for their responses");
   process.exit();
 }
 main();
