@@ -81,7 +81,7 @@ fn read_headers(arguments: &[String]) -> Result<HeaderMap> {
         }
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let (name, value) = parse_header(line).ok_or_else(|| {
-                CliError::input("--header is not NAME: VALUE")
+                CliError::input("--header is not NAME: VALUE in ASCII")
                     .hint("for example: --header 'Authorization: Bearer TOKEN'")
             })?;
             if OWN_HEADERS.contains(&name.as_str()) {
@@ -146,10 +146,11 @@ impl Webhook {
         match (status, body.as_deref().map(str::from_utf8)) {
             (StatusCode::GONE, _) => CommandResult::GivenUp(error()),
             _ if !status.is_success() => {
-                if let Some(wait) = retry_after
-                    && tokio::time::timeout(wait, stopped.changed()).await.is_ok()
-                {
-                    return CommandResult::Stopped;
+                if let Some(wait) = retry_after {
+                    let (id, seconds) = (job.id, wait.as_secs());
+                    eprintln!("job {id}: the receiver asks for a pause of {seconds} s");
+                    // The attempt has failed, however the wait ends.
+                    let _ = tokio::time::timeout(wait, stopped.changed()).await;
                 }
                 CommandResult::Failed(error())
             }

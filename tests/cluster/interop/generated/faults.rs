@@ -18,6 +18,6 @@ fn commands_take_effect_once_as_their_user_and_in_order_despite_suspends_and_rep
 
     let mut world = project.command("world.js");
     world.arg(seed).arg(quorate().get_program()).arg(project.command("writer.py").get_program());
-    world.arg(free_ports().to_string()).current_dir(project.path(""));
+    world.args([free_ports().to_string(), free_ports().to_string()]).current_dir(project.path(""));
     println!("{}", succeed(&mut world));
 }

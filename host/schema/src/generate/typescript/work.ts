@@ -196,7 +196,10 @@ class JobWorker {
         await session.call(`/${this.tag}`, { job: id, ...report }, { ...REPORT_OPTIONS, key });
         return undefined;
       } catch (error) {
-        this.onError(error, job);
+        // An offer that went to another worker is no error of a job.
+        const isMissed =
+          report.outcome === "begun" && (error as QuorateError).code === NOT_ASSIGNED;
+        if (!isMissed) this.onError(error, job);
         if (!(error instanceof QuorateError)) return error;
         const isOver = error.code === NOT_ASSIGNED || error.type === "session-ended";
         if (isOver) lost.abort();

@@ -1,5 +1,5 @@
 // Runs writers in a world of faults, and compares what they were told with the journal of the module.
-// The arguments are a seed, the CLI, Python, and the first of 100 free ports.
+// The arguments are a seed, the CLI, Python, and the first ports of two free blocks.
 //
 // A proxy loses, delays and repeats requests, refuses tokens, and passes some to a node without data. Twice, all
 // writers are suspended until the cluster has forgotten their responses. Their clocks see only seconds of that.
@@ -13,10 +13,10 @@ const { buffer, text } = require("node:stream/consumers");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { seeded } = require("./relay.js");
 
-const [seed, quorate, python, firstPort] = process.argv.slice(2);
+const [seed, quorate, python, firstPort, otherPort] = process.argv.slice(2);
 const random = seeded(Number(seed));
 const NODE = Number(firstPort) + 50;
-const EMPTY_NODE = Number(firstPort) + 90;
+const EMPTY_NODE = Number(otherPort);
 /** Number of requests between two suspends. */
 const ROUND = 250;
 
