@@ -19,10 +19,10 @@ impl TestExecutable {
         self.configure(Command::new(&self.path))
     }
 
-    /// Like [`Self::command`], but the tests get only the CPU time that others leave.
-    pub(crate) fn background_command(&self) -> Command {
+    /// Like [`Self::command`], but with a lower priority. At 19, the tests get only the CPU time that others leave.
+    pub(crate) fn command_with_nice(&self, niceness: u8) -> Command {
         let mut nice = Command::new("nice");
-        nice.args(["-n", "19"]).arg(&self.path);
+        nice.args(["-n", &niceness.to_string()]).arg(&self.path);
         self.configure(nice)
     }
 

@@ -22,6 +22,8 @@ use crate::modules;
 const CI_SEED: u32 = 2000;
 /// Number of seeds that the simulation runs with `--ci`.
 const CI_SIMULATIONS: u32 = 20;
+/// Nodes compile modules with this priority. Tests with a higher one would starve the compilers for which they wait.
+const NICENESS: u8 = 10;
 /// `cargo xtask test` builds neither the examples nor the benchmarks.
 const TARGETS: [&str; 4] = ["--tests", "--examples", "--bin", "quorate-bench"];
 
@@ -200,11 +202,8 @@ impl TestQueue {
 
 impl SoakTest {
     fn run(&self, is_ci: bool) -> TestOutcome {
-        let mut command = if self.name.starts_with(lists::SIMULATION) {
-            self.executable.background_command()
-        } else {
-            self.executable.command()
-        };
+        let niceness = if self.name.starts_with(lists::SIMULATION) { 19 } else { NICENESS };
+        let mut command = self.executable.command_with_nice(niceness);
         command.args(["--ignored", "--exact", &self.name]);
         command.env("QUORATE_SEED", self.seed.to_string());
         if is_ci {
