@@ -3,10 +3,20 @@
 //! Its module calls each function of the library, `tests/names.ts` names each export, and its test compares
 //! answers and stored bytes with those of the release.
 
+use std::fs;
+
 use quorate_tests::release;
 
 use crate::typescript::project::{Project, succeeded};
 
+const FROZEN_TEST: &str = "tests/stored.test.ts";
+/// The key of a free worker has the time since which it is free, and each log entry of a deployment takes a microsecond.
+const SAME_EXCEPT_MICROSECONDS: &str = r#"
+function same(actual: string[], expected: string[]): void {
+  const masked = (line: string) => line.replace(/\\x00\\x06\*.*?(?=(\\x00){15}\\x01 = $)/, "<time>");
+  assert.deepEqual(actual.map(masked), expected.map(masked));
+}
+"#;
 const WARNING: &str = "hint: run `quorate module update-sdk`";
 
 fn project(version: &str) -> Project {
@@ -37,6 +47,9 @@ fn released_projects_store_the_same_bytes_with_the_new_library() {
 fn new_builds_of_released_projects_replace_the_released_ones() {
     for version in release::versions() {
         let project = project(&version);
+        let test = fs::read_to_string(project.path(FROZEN_TEST)).unwrap();
+        let test = test.replace("assert.deepEqual(await transcript(", "same(await transcript(");
+        fs::write(project.path(FROZEN_TEST), test + SAME_EXCEPT_MICROSECONDS).unwrap();
         for _library in ["its own", "the new one"] {
             let mut test = project.quorate(&["module", "test"]);
             let tested = succeeded(test.env("QUORATE_REPLACE_RELEASED", "1"));
