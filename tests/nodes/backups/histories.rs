@@ -173,6 +173,8 @@ struct World {
     promised: Vec<State>,
     /// The states since the metrics were last green. `None` if they never were in this history of the node.
     pending: Option<Vec<State>>,
+    /// The hashes at the end of the last pause. The leader may append an entry of its own at any moment.
+    recent: Vec<[u8; 32]>,
     /// Something has happened that justifies a red signal.
     has_cause: bool,
     /// Promised states may be gone for good, and a signal has said so.
@@ -191,6 +193,16 @@ impl World {
     fn state(&self) -> State {
         let meta = query::meta(&*self.host().group.state().view()).unwrap();
         State { time_us: meta.time_us, hash: meta.hash }
+    }
+
+    /// Waits until the copiers have noticed everything, except perhaps the entries of the last two seconds.
+    async fn settle(&mut self) {
+        sleep(SETTLE_TIME - Duration::from_secs(2)).await;
+        self.recent.clear();
+        for _ in 0..20 {
+            sleep(Duration::from_millis(100)).await;
+            self.recent.push(self.state().hash);
+        }
     }
 
     fn statuses(&self) -> Vec<CopyStatus> {
@@ -380,7 +392,8 @@ impl World {
                 assert!(age.is_some_and(|age| age < SETTLE_TIME), "does not copy: {status:?}");
             }
             let newest = Box::pin(self.backup.restore(Point::Newest)).await.unwrap();
-            assert_eq!(newest, self.state().hash, "the newest state is not the cluster's");
+            self.recent.push(self.state().hash);
+            assert!(self.recent.contains(&newest), "the newest state is not the cluster's");
             let pending = self.pending.replace(Vec::new()).unwrap_or_default();
             self.promised.extend(pending.into_iter().filter(|state| state.time_us >= oldest_us));
         }
@@ -402,7 +415,7 @@ impl World {
             self.toggle(0);
         }
         for _ in 0..20 {
-            sleep(SETTLE_TIME).await;
+            self.settle().await;
             match self.backup.verify(true).await {
                 Ok(_) if self.statuses().iter().all(|it| it.losses.is_empty()) => return,
                 Err(Error::Damaged { object, .. }) => {
@@ -427,7 +440,7 @@ impl World {
         self.start_node(MemoryDisk::new()).await;
         self.take(Step::CopyDisk).await;
         self.toggle(0);
-        sleep(SETTLE_TIME).await;
+        self.settle().await;
         self.check(true, false).await;
         for number in 1..=steps {
             // Damage excuses a red signal, and so would hide the faults of a history.
@@ -442,7 +455,11 @@ impl World {
             );
             Box::pin(self.take(step)).await;
             let pause = Duration::from_millis(self.below(1200));
-            sleep(if is_settled { SETTLE_TIME } else { pause }).await;
+            if is_settled {
+                self.settle().await;
+            } else {
+                sleep(pause).await;
+            }
             Box::pin(self.check(is_settled, false)).await;
             if number == steps || (self.has_cause && self.below(3) == 0) {
                 self.repair().await;
@@ -471,6 +488,7 @@ async fn run_history(seed: u64, steps: usize) {
         disk_copy: None,
         promised: Vec::new(),
         pending: None,
+        recent: Vec::new(),
         has_cause: false,
         was_told: false,
     };
