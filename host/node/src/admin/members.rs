@@ -88,7 +88,7 @@ impl Members {
     /// Reserves an id for a new node, and makes a token with which the node can join.
     pub async fn invite(&self, replaces: Option<NodeId>) -> Result<Invitation, HttpError> {
         let secret: [u8; 16] = self.node.driver.random();
-        let members = self.node.consensus.members().into_values();
+        let members = self.newest_addresses().into_iter();
         let members = members.filter_map(|member| member.raft.parse().ok()).collect();
         let mut token = JoinToken { node: 0, secret, members };
         let join_until_us = self.token_start_us() + INVITATION_TIME.as_micros() as u64;

@@ -141,6 +141,13 @@ impl Members {
         Ok(step.map(|step| (membership, step)))
     }
 
+    /// Returns the newest addresses of all members. After a move, the membership has the old ones for a while.
+    pub(crate) fn newest_addresses(&self) -> Vec<Member> {
+        let now = self.node.driver.now();
+        let newest = |(node, member)| self.announced.recent(node, &member, now).unwrap_or(member);
+        self.node.consensus.members().into_iter().map(newest).collect()
+    }
+
     /// Returns the members with other addresses than those in the membership.
     fn moved(&self, membership: &Membership) -> BTreeMap<NodeId, Member> {
         let now = self.node.driver.now();
