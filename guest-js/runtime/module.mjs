@@ -25,10 +25,10 @@ const FOR_BROWSERS = {
  * @param {string} main The file whose default export is the module.
  * @param {import("./project.mjs").Project} project
  */
-export async function buildModule(main, { name, version }) {
+export async function buildModule(main, { name, version, strict }) {
   const start = `import { start } from "quorate/start";
     import module from ${JSON.stringify(`./${main}`)};
-    start(module, ${JSON.stringify({ name, version })});`;
+    start(module, ${JSON.stringify({ name, version, strict })});`;
   /** @type {(prelude: string, define: Record<string, string>) => import("./bundle.mjs").Options} */
   const options = (prelude, define) => ({
     stdin: { contents: prelude + start, resolveDir: ".", sourcefile: "<start>" },

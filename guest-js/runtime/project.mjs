@@ -28,7 +28,7 @@ export class BuildError extends Error {
 /** A source file is not UTF-8. This explains the errors of tsc in it. */
 export class EncodingError extends BuildError {}
 
-/** @typedef {{ name: string, version: string, main: string, clients: string[], tests: string[], worker?: string }} Project */
+/** @typedef {{ name: string, version: string, main: string, clients: string[], tests: string[], worker?: string, strict?: boolean }} Project */
 
 /** @returns {Project} */
 export function readPackage() {
@@ -43,7 +43,7 @@ export function readPackage() {
   }
   const { version, main = DEFAULT_MAIN, quorate: settings } = json ?? {};
   const withoutScope = typeof json?.name === "string" ? json.name.replace(/^@[^/]+\//, "") : undefined;
-  const { name = withoutScope, clients = [], tests = ["."], worker, ...unknown } = settings ?? {};
+  const { name = withoutScope, clients = [], tests = ["."], worker, strict, ...unknown } = settings ?? {};
   if (typeof name !== "string" || !/^[a-z0-9-]{1,64}$/.test(name)) {
     const hint = `the module has the name of the package without its scope, or that in "quorate": { "name": "shop" }`;
     throw invalid('"name" must have 1 to 64 of a-z, 0-9 and -', hint);
@@ -51,12 +51,14 @@ export function readPackage() {
   if (typeof version !== "string") throw invalid('"version" is missing', 'add "version": "0.1.0"');
   /** @type {(list: unknown) => boolean} */
   const isList = (list) => Array.isArray(list) && list.every((item) => typeof item === "string");
-  if (!isList(clients) || !isList(tests) || !isList([worker ?? ""]) || Object.keys(unknown).length > 0) {
+  const areValid =
+    isList(clients) && isList(tests) && isList([worker ?? ""]) && typeof (strict ?? true) === "boolean";
+  if (!areValid || Object.keys(unknown).length > 0) {
     const hint =
-      'it may be { "name": "shop", "clients": ["web/client.ts"], "worker": "worker/main.ts", "tests": ["tests"] }';
+      'it may be { "name": "shop", "strict": true, "clients": ["web/client.ts"], "worker": "worker/main.ts", "tests": ["tests"] }';
     throw invalid('"quorate" is invalid', hint);
   }
-  return { name, version, main: String(main), clients, tests, worker };
+  return { name, version, main: String(main), clients, tests, worker, strict };
 }
 
 /** Returns the directory of an installed package. @param {string} name */

@@ -10,6 +10,7 @@ import { BAD, inside, reason, wrongType } from "./types/mismatch.ts";
 import { isObject, kebabCase } from "./types/object.ts";
 import type { Shape } from "./types/shape.ts";
 import { encodeJson, Type } from "./types/type.ts";
+import { convertWhole } from "./types/unknown-fields.ts";
 
 const { inputCall, toJsonAs } = host;
 
@@ -113,7 +114,11 @@ export class Calls {
       content = name === json ? undefined : (json as Record<string, unknown>)[name];
     }
     const isValue = callee.form === "value";
-    const args = callee.args.read(isValue ? content : (content ?? NO_FIELDS));
+    const given = isValue ? content : (content ?? NO_FIELDS);
+    // A newer worker or relay may add fields to the calls of the library.
+    const args = callee.name.startsWith("quorate.")
+      ? callee.args.read(given)
+      : convertWhole(callee.args.read, given, `a call of ${callee.name}`);
     // A misspelt field is also a missing one, and its name is the better hint.
     if (!isValue && isObject(content)) {
       const names = Object.keys(content);

@@ -11,9 +11,17 @@ import { phase, registry } from "./registry.ts";
 import { host } from "./runtime.ts";
 import { schemaOf } from "./schema.ts";
 import { StateVersions } from "./state-versions.ts";
+import { project } from "./types/unknown-fields.ts";
 import { VERSION } from "./version.ts";
 
-export function start(module: Module, { name, version }: { name: string; version: string }): void {
+/** The settings of package.json. */
+interface Settings {
+  name: string;
+  version: string;
+  strict?: boolean;
+}
+
+export function start(module: Module, { name, version, strict }: Settings): void {
   if (!Array.isArray(module?.errors)) throw new TypeError("the default export must be defineModule({ ... })");
   checkDeclarations();
   const commands = new Calls("command", module.commands);
@@ -24,6 +32,7 @@ export function start(module: Module, { name, version }: { name: string; version
   partitioning.isUsed = hasKeys || handlers.size > 0 || registry.outboxes.length > 0;
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const versions = new StateVersions(module);
+  project.isStrict = strict === true;
   phase.current = "running";
   host.register({
     manifest: {
@@ -35,6 +44,7 @@ export function start(module: Module, { name, version }: { name: string; version
       "migrates-down-to": versions.migratesDownTo,
       codec: "json",
       sdk: VERSION,
+      strict,
     },
     schema: schemaOf(commands, queries, handlers),
     exports: exportsOf(module, versions, commands, queries),

@@ -93,7 +93,7 @@ test("a field that the handler does not know stops the pair, unless it is null",
     };
     return JSON.parse(await sim.send("call", JSON.stringify({ "quorate.deliver": delivery }))).stopped;
   };
-  assert.match(await deliver("urgent"), /expected only known fields, .* `note`/);
+  assert.match(await deliver("urgent"), /unknown field `note`/);
   assert.equal(await deliver(null), null);
 });
 

@@ -46,3 +46,22 @@ test("a schedule that fails is reported", async () => {
   const sim = await simulate(second, { module: "schedules-2", time: 31 * 24 * HOUR - 1000 });
   await assert.rejects(sim.advance(1500), /no paper/);
 });
+
+test("noon in a time zone is noon for Intl", () => {
+  for (const timeZone of [
+    "Europe/Dublin",
+    "America/New_York",
+    "Australia/Sydney",
+    "Pacific/Chatham",
+    "Asia/Kolkata",
+  ]) {
+    const cron = parseCron(`CRON_TZ=${timeZone} 0 12 * * *`, assert.fail);
+    const format = new Intl.DateTimeFormat("en-GB", { timeZone, timeStyle: "short" });
+    for (let day = 0, minute = Date.UTC(2027, 0) / 60_000; day < 3000; day++) {
+      const next = nextMinute(cron, minute);
+      assert.equal(format.format(next * 60_000), "12:00", timeZone);
+      assert.ok(next - minute <= 25 * 60);
+      minute = next;
+    }
+  }
+});

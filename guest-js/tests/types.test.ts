@@ -8,6 +8,7 @@ import { toHex } from "../sdk/bytes.ts";
 import { BAD } from "../sdk/types/mismatch.ts";
 import encodings from "./encodings.json";
 import types from "./modules/types.ts";
+import times from "./times.json";
 
 const start = () => simulate(types, { module: "types" });
 
@@ -48,10 +49,28 @@ test("absent fields get their default, which no handler can change", async () =>
   const sim = await start();
   assert.deepEqual(await sim.call.placeOrder({ lines: [], constructor: null }), [null, "seen"]);
   assert.equal(await sim.send("call", '{"buy":{"lines":[]}}'), '[null,"seen"]');
-  assert.equal(
-    await sim.send("call", '{"object":{"kind":"plain","name":"a","__proto__":{"note":"b"}}}'),
-    '{"name":"a","note":null,"kind":"plain","count":1}',
+});
+
+test("a field that the store would drop ends the command", async () => {
+  const sim = await start();
+  await assert.rejects(
+    sim.call.storeAsItIs({ name: "a", insurer: null }),
+    /visit .* unknown field `insurer`/,
   );
+  await assert.rejects(sim.call.storeAsItIs({ name: "a", address: { city: "b", zip: 1 } }), /`address.zip`/);
+  assert.deepEqual(await sim.data(), []);
+});
+
+// The library for Rust is checked with the same list.
+test("times have the values and errors of the shared list", async () => {
+  const sim = await start();
+  for (const [text, micros] of times.times) {
+    assert.equal(await sim.send("call", `{"timestamp":"${text}"}`), `[[${micros},${micros}]]`);
+    assert.equal(await sim.send("call", `{"time-or-text":"${text}"}`), `"${text}"`);
+  }
+  for (const [text, expected] of times.errors) {
+    await assert.rejects(sim.send("call", `{"timestamp":"${text}"}`), new RegExp(`expected ${expected}`));
+  }
 });
 
 test("bad input is refused with the name of its field", async () => {
@@ -64,6 +83,12 @@ test("bad input is refused with the name of its field", async () => {
     ['{"place-order":{"lines":[{}]}}', /missing field `lines.0.price`/],
     ['{"place-order":{"line":[]}}', /unknown field `line`, expected one of `lines`, `tags`/],
     ['{"place-order":{"lines":[],"__proto__":{}}}', /unknown field `__proto__`/],
+    ['{"place-order":{"lines":[{"price":1,"size":null}]}}', /unknown field `lines.0.size`/],
+    ['{"object":{"kind":"plain","name":"a","__proto__":{}}}', /unknown field `object.__proto__`/],
+    ['{"tagged":{"kind":"b","x":"","y":1}}', /unknown field `tagged.y`/],
+    ['{"date":"1900-02-29"}', /expected a date/],
+    ['{"date":"1957-04-31"}', /expected a date/],
+    ['{"date":"1957-3-9"}', /expected a date/],
     ['{"place-order":[]}', /expected an object/],
     ['"place-order"', /missing field `lines`/],
     ['"toString"', /unknown variant `toString`/],

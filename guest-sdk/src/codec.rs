@@ -1,7 +1,9 @@
 //! Encoding of payloads and stored values.
 
+pub(crate) mod dropped_fields;
 mod inspector;
 mod numbers;
+pub(crate) mod time;
 
 use std::fmt;
 
@@ -88,7 +90,8 @@ pub trait Codec<T> {
     #[doc(hidden)]
     fn __encode_stored(value: &T) -> Result<(Vec<u8>, T)> {
         let bytes = Self::encode(value)?;
-        let read = Self::decode(&bytes).map_err(|malformed| unreadable(&malformed))?;
+        let read = time::as_stored(|| Self::decode(&bytes));
+        let read = read.map_err(|malformed| unreadable(&malformed))?;
         Ok((bytes, read))
     }
 
@@ -268,9 +271,9 @@ pub(crate) fn to_json<T: Serialize>(value: &T) -> Result<Vec<u8>> {
     Ok(json)
 }
 
-/// Fails for NaN and infinity, which serde_json writes as `null`.
-pub(crate) fn check_finite<T: Serialize>(value: &T) -> serde_json::Result<()> {
-    count_options(value, Format::Json).map(drop).map_err(serde::ser::Error::custom)
+/// Returns the number of `Some` in a value. Fails for NaN and infinity, which serde_json writes as `null`.
+pub(crate) fn check_finite<T: Serialize>(value: &T) -> serde_json::Result<u64> {
+    count_options(value, Format::Json).map_err(serde::ser::Error::custom)
 }
 
 /// As [`Codec::__encode_stored`]. `W` is `R`, or a borrowed form of it.
@@ -291,7 +294,7 @@ fn read_back<W: Serialize, R: Serialize>(
     decode: impl FnOnce() -> Result<R, Malformed>,
 ) -> Result<R> {
     let expected = fingerprint(written, format).map_err(|unfit| unreadable(&unfit))?;
-    let read = decode().map_err(|malformed| unreadable(&malformed))?;
+    let read = time::as_stored(decode).map_err(|malformed| unreadable(&malformed))?;
     if fingerprint(&read, format).ok() == Some(expected) {
         return Ok(read);
     }
@@ -315,4 +318,15 @@ pub(crate) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malforme
 /// Fails if `value`, which was decoded from `json`, has a rounded copy of one of its integers or decimals.
 pub(crate) fn check_numbers<T: Serialize>(json: &[u8], value: &T) -> Result<(), Malformed> {
     numbers::check(json, &|| serde_json::to_vec(value).unwrap_or_default())
+}
+
+/// Fails if `value`, which was decoded from `json`, lacks one of its fields.
+pub(crate) fn check_fields<T>(json: &[u8], value: &T) -> Result<(), Malformed>
+where
+    T: Serialize + DeserializeOwned,
+{
+    let Ok(sent) = str::from_utf8(json) else { return Ok(()) };
+    let kept = || serde_json::to_string(value).ok();
+    let reread = |json: &str| serde_json::to_string(&serde_json::from_str::<T>(json).ok()?).ok();
+    dropped_fields::refuse(sent, &kept, &reread).map_err(Malformed)
 }

@@ -11,6 +11,7 @@ use crate::host::{Host, LOG_BYTES_MAX, Level};
 use crate::module::Module;
 use crate::random::Random;
 use crate::session::{SessionId, Timestamp};
+use crate::store::declaration::{Declaration, assert_listed, assert_name_listed};
 use crate::store::migration::Conversions;
 use crate::store::{Store, StoreMut};
 use crate::wire::{self, Header};
@@ -21,11 +22,30 @@ pub struct ReadContext<'a> {
     header: Header,
     /// True for the part of a [`Context`].
     may_write: bool,
+    /// Panics for a handle that the module does not list. Only a strict `#[module]` must list them all.
+    assert_listed: Option<fn(&Declaration)>,
 }
 
 impl<'a> ReadContext<'a> {
-    pub(crate) fn new(host: &'a dyn Host, header: Header) -> Self {
-        Self { host, header, may_write: false }
+    pub(crate) fn new<M: Module>(host: &'a dyn Host, header: Header) -> Self {
+        let assert_listed =
+            M::__DEFINITION.filter(|_| M::__IS_STRICT).map(|_| assert_listed::<M> as _);
+        Self { host, header, may_write: false, assert_listed }
+    }
+
+    /// Returns the store for a use of this handle.
+    ///
+    /// # Panics
+    /// If the module must list the handle, and does not.
+    pub(crate) fn store_for(&self, handle: &Declaration) -> Store<'_> {
+        if let Some(assert_listed) = self.assert_listed {
+            assert_listed(handle);
+        }
+        self.store()
+    }
+
+    pub(crate) fn needs_listed(&self) -> bool {
+        self.assert_listed.is_some()
     }
 
     /// Returns the host, unless this is a query.
@@ -148,25 +168,46 @@ pub struct Context<'a, M> {
     pub(crate) has_written: bool,
     /// Set while the function for a refused message runs.
     pub(crate) is_handling_refusal: bool,
+    /// Set during a migration, which also uses the handles of the other version.
+    allows_unlisted: bool,
     module: PhantomData<fn() -> M>,
 }
 
 impl<'a, M: Module> Context<'a, M> {
     pub(crate) fn new(host: &'a dyn Host, header: Header) -> Self {
         let random = Random::new(header.seed);
-        let read = ReadContext { host, header, may_write: true };
+        let read = ReadContext { may_write: true, ..ReadContext::new::<M>(host, header) };
         Self {
             read,
             random,
             conversions: None,
             has_written: false,
             is_handling_refusal: false,
+            allows_unlisted: false,
             module: PhantomData,
         }
     }
 
     pub(crate) fn host(&self) -> &'a dyn Host {
         self.read.host
+    }
+
+    pub(crate) fn allow_unlisted(&mut self) {
+        self.allows_unlisted = true;
+        self.read.assert_listed = None;
+    }
+
+    /// Panics if `#[module]` lacks a collection that gets a value, also if it is not strict.
+    pub(crate) fn assert_may_fill(&self, handle: &Declaration) {
+        if const { M::__DEFINITION.is_some() } && !self.allows_unlisted {
+            assert_name_listed::<M>(handle);
+        }
+    }
+
+    /// As [`ReadContext::store_for`], to write.
+    pub(crate) fn store_mut_for(&mut self, handle: &Declaration) -> StoreMut<'_> {
+        self.store_for(handle);
+        self.store_mut()
     }
 
     /// Runs a part of this operation with another host.
@@ -176,6 +217,9 @@ impl<'a, M: Module> Context<'a, M> {
         part: impl FnOnce(&mut Context<'_, M>) -> T,
     ) -> T {
         let mut inner = Context::new(host, self.read.header.clone());
+        if self.allows_unlisted {
+            inner.allow_unlisted();
+        }
         std::mem::swap(&mut inner.random, &mut self.random);
         let result = part(&mut inner);
         self.random = inner.random;

@@ -4,9 +4,10 @@
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::codec::{self, Codec, CodecName, Json};
+use crate::codec::{self, Codec, CodecName, Json, Malformed};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
+use crate::functions::checks;
 use crate::host::Host;
 use crate::module::{Module, Timer};
 use crate::store::{activation, check, migration, session_hooks, stored, typed_jobs};
@@ -99,7 +100,7 @@ fn user_operation<M: UserModule>(
                 return Err(Error::forbidden());
             }
             let query = decode::<M, M::Query>("query", payload)?;
-            let cx = &ReadContext::new(host, header);
+            let cx = &ReadContext::new::<M>(host, header);
             let answer = match user {
                 Some(user) => M::user_query(cx, &user, query),
                 None => M::visitor_query(cx, query),
@@ -120,11 +121,12 @@ fn operation<M: Module>(
         if let Some(module) = M::__MESSAGING
             && messages::is_reserved::<M>(payload)
         {
-            let cx = &ReadContext::new(host, header);
+            let cx = &ReadContext::new::<M>(host, header);
             return messages::query(cx, module.relay, payload).map(Returned::Response);
         }
         let query = decode::<M, M::Query>("query", payload)?;
-        let answer = M::query(&ReadContext::new(host, header), query).map_err(for_client::<M>)?;
+        let answer =
+            M::query(&ReadContext::new::<M>(host, header), query).map_err(for_client::<M>)?;
         return encode::<M, M::Answer>(&answer).map(Returned::Response);
     }
     let session = header.session;
@@ -182,20 +184,25 @@ fn operation<M: Module>(
         }
         (Export::Prepare, Call::Describe, _) => return activation::describe::<M>(cx.store()),
         (Export::Prepare, Call::Prepare { description, cursor }, _) => {
+            checks::check_module::<M>()?;
             return activation::prepare(cx, description, cursor);
         }
         // A newer host reports an event that this SDK does not know. Ignore it.
         (Export::Apply, Call::Unknown, _) => {}
         (Export::Init, Call::Init { argument }, _) => {
+            checks::check_module::<M>()?;
             let takes_a_place = const { M::__MESSAGING.is_some() };
             let argument = if takes_a_place { place::install(cx, argument)? } else { argument };
             M::init(cx, argument)?;
             M::COLLECTIONS.iter().for_each(|collection| collection.start(cx));
         }
         (Export::Migrate, Call::Migrate(step), _) => {
+            checks::check_module::<M>()?;
+            cx.allow_unlisted();
             return migration::migrate(cx, step);
         }
         (Export::MigrateDown, Call::Migrate(step), _) => {
+            cx.allow_unlisted();
             return migration::migrate_down(cx, step);
         }
         (Export::CheckData, Call::CheckData { start, is_prepared }, _) => {
@@ -209,9 +216,7 @@ fn operation<M: Module>(
 /// Puts the name and the fields of an error into its payload. Hooks do not, because nodes show their errors as
 /// text.
 fn for_client<M: Module>(error: Error) -> Error {
-    if cfg!(not(target_arch = "wasm32")) {
-        crate::functions::checks::error_is_listed::<M>(&error);
-    }
+    checks::error_is_listed::<M>(&error);
     Error::reserved(error.code(), error.into_payload())
 }
 
@@ -222,16 +227,29 @@ where
     <M::Codec as Codec<T>>::encode(value)
 }
 
-fn decode<M: Module, T: Serialize>(what: &str, payload: &[u8]) -> Result<T>
+fn decode<M: Module, T>(what: &str, payload: &[u8]) -> Result<T>
 where
     M::Codec: Codec<T>,
+    T: Serialize + DeserializeOwned,
 {
     let malformed = |malformed| Error::malformed_payload(what, &malformed);
     let value = <M::Codec as Codec<T>>::decode(payload).map_err(malformed)?;
     if M::Codec::NAME == Json::NAME {
-        codec::check_numbers(payload, &value).map_err(malformed)?;
+        check_exact::<M, T>(payload, &value).map_err(malformed)?;
     }
     Ok(value)
+}
+
+/// Fails if `value` has lost a part of the JSON from which it was decoded.
+fn check_exact<M: Module, T>(json: &[u8], value: &T) -> Result<(), Malformed>
+where
+    T: Serialize + DeserializeOwned,
+{
+    // The calls of `#[module]` check the fields of each argument themselves.
+    if const { M::__IS_STRICT && M::__DEFINITION.is_none() } {
+        codec::check_fields(json, value)?;
+    }
+    codec::check_numbers(json, value)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -257,7 +275,7 @@ fn convert<M: Module>(input: &[u8], direction: Direction) -> Result<Vec<u8>> {
         5 => convert_as::<M, M::Request>("request", bytes, direction),
         6 => convert_error(bytes, direction),
         #[cfg(feature = "schema")]
-        7 => codec::to_json(&crate::schema::of::<M>()),
+        7 => checks::check_module::<M>().and_then(|()| codec::to_json(&crate::schema::of::<M>())),
         kind => panic!("the host asked for a payload of unknown kind {kind}"),
     }
 }
@@ -273,7 +291,11 @@ where
         Direction::FromJson => {
             let malformed = |malformed| Error::malformed_payload(what, &malformed);
             let value: T = codec::from_json(bytes).map_err(malformed)?;
-            codec::check_numbers(bytes, &value).map_err(malformed)?;
+            check_exact::<M, T>(bytes, &value).map_err(malformed)?;
+            // Writing the value again could turn an absent field into null, or leave out one that serde only reads.
+            if M::__IS_STRICT && M::Codec::NAME == Json::NAME {
+                return Ok(bytes.to_vec());
+            }
             encode::<M, T>(&value)
         }
         Direction::ToJson => codec::to_json(&decode::<M, T>(what, bytes)?),

@@ -5,6 +5,7 @@ use std::fmt;
 use crate::codec::Malformed;
 
 mod named;
+mod other;
 
 pub use named::NamedError;
 
@@ -69,6 +70,8 @@ impl Error {
     pub const WRONG_PAIR_STATE: u32 = 0xffff_0012;
     /// The new module needs the end of the background work on a table. A deployment waits for that by itself.
     pub const WORK_PENDING: u32 = 0xffff_0013;
+    /// The module has passed on an error of another type; see [`Error::other`].
+    pub const OTHER: u32 = 0xffff_0014;
 
     /// Creates an error. The client receives `message` as UTF-8.
     ///

@@ -6,12 +6,14 @@
 mod call;
 mod caller;
 pub(crate) mod checks;
+mod null;
 #[cfg(feature = "schema")]
 pub(crate) mod schema;
 mod value;
 
 pub use call::{Call, Reply};
 pub use caller::{Caller, TypedCall};
+pub use null::present;
 pub use value::{AnyValue, Field, Payload, ValueType, Values, erase};
 pub(crate) use value::{FieldsJson, decode_fields};
 
@@ -21,6 +23,7 @@ use crate::context::ReadContext;
 use crate::error::Result;
 use crate::host::Level;
 use crate::module::Timer;
+use crate::store::declaration::Declaration;
 
 /// The functions and errors of a module.
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +34,8 @@ pub struct Definition {
     pub queries: &'static [Function],
     /// The variants of the module's error type.
     pub errors: &'static [ErrorVariant],
+    /// The timers that have a function.
+    pub timers: &'static [Declaration],
 }
 
 /// A command or query.

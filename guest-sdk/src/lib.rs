@@ -23,7 +23,8 @@
 //!   nodes.
 //!
 //! The features `json-view` (tools can show payloads as JSON), `postcard` (the codec) and `uuid`
-//! are on by default. `bytes`, `chrono` and `decimal` add these types.
+//! are on by default. `bytes`, `chrono` and `decimal` add these types. With `strict`, which new projects have, an
+//! argument with an unknown field is refused at any depth, and null differs from absence.
 //!
 //! This counter is a complete module. The test at its end runs it in the simulator `quorate-sim`,
 //! which needs neither a cluster nor a WebAssembly compiler.
@@ -59,6 +60,7 @@
 
 #[cfg(target_arch = "wasm32")]
 mod allocator;
+mod calendar;
 mod codec;
 mod compat;
 mod context;
@@ -94,7 +96,7 @@ pub use codec::{Codec, CodecName, Json, Malformed, Raw};
 pub use compat::Progress;
 pub use context::{Context, ReadContext};
 pub use error::{Error, NamedError, Result};
-pub use functions::{Caller, Payload, TypedCall};
+pub use functions::{Caller, Payload, TypedCall, present};
 pub use host::{Level, Order};
 pub use messages::protocol::Peer;
 pub use migration::{MigrationProgress, MigrationStep};
@@ -137,7 +139,7 @@ pub use work::{JobAttempt, JobError};
 /// |---|---|
 /// | `#[command]`, `#[query]` | any [`Payload`]. Clients may leave out an `Option`, and a parameter with `#[default]` or `#[default(100)]` |
 /// | `#[timer(TIMERS)]` | the key of the timer |
-/// | `#[schedule("0 8 * * MON")]` | the planned [`Timestamp`]. The expression is that of cron, in UTC |
+/// | `#[schedule("0 8 * * MON")]` | the planned [`Timestamp`]. The expression is that of cron, in UTC unless it begins with `CRON_TZ=Europe/Berlin` or another zone |
 /// | `#[job_done(JOBS)]` | a [`Job`] of [`TypedJobs`], and the result of its worker |
 /// | `#[job_failed(JOBS)]` | the [`Job`] whose last attempt has failed |
 /// | `#[message(from = "orders", key = account)]` | optionally `&`[`Peer`], and a message of an [`Outbox`]. Repeat `from` for each sender. `key` is a field of the message |
@@ -199,6 +201,18 @@ pub use quorate_guest_macros::module;
 /// ```
 pub use quorate_guest_macros::ModuleError;
 
+/// Makes a struct a [`Key`](trait@Key). It has the encoding and the order of a tuple of its fields, so a newtype can take
+/// over the data of its inner type.
+///
+/// ```
+/// # use quorate_guest::prelude::*;
+/// #[derive(Key)]
+/// struct OrderId(u64);
+///
+/// const ORDERS: Map<OrderId, String> = Map::new("orders");
+/// ```
+pub use quorate_guest_macros::Key;
+
 /// Everything that most modules need: `use quorate_guest::prelude::*`.
 pub mod prelude {
     // `User`, `Sender` and `Upgrade` are not here: many modules import types of their own with these names by a `*`.
@@ -213,7 +227,7 @@ pub mod prelude {
     pub use crate::Decimal;
     #[cfg(feature = "chrono")]
     pub use chrono::{DateTime, NaiveDate, Utc};
-    pub use quorate_guest_macros::{ModuleError, module};
+    pub use quorate_guest_macros::{Key, ModuleError, module};
 
     #[cfg(feature = "postcard")]
     pub use crate::Postcard;
@@ -250,8 +264,9 @@ pub mod __private {
     pub use crate::messages::{MessageHandler, MessageType, Messaging, RefusalHandler, protocol};
     pub use crate::place::{PARTITIONS_MAX, PLACE_KEY, placed_argument};
     pub use crate::state_versions::{refuse_jump, refuse_skipped_upgrade};
+    pub use crate::store::cron::{Cron, TimeZone};
     pub use crate::store::row_versions::RowVersions;
-    pub use crate::store::schedules::{Cron, Schedule};
+    pub use crate::store::schedules::Schedule;
     pub use crate::store::typed_jobs::DoneJob;
     pub use crate::work::{CONFIRMS_CAPABILITY, JobReports, SLOTS_CAPABILITY, SLOTS_MAX, WORK_ON};
 }

@@ -13,6 +13,7 @@ pub struct Manifest {
     version: &'static str,
     state: StateVersions,
     codec: &'static str,
+    is_strict: bool,
 }
 
 impl Manifest {
@@ -24,7 +25,7 @@ impl Manifest {
         assert!(is_name(name.as_bytes()), "a module name has 1 to 64 characters of a-z, 0-9 and -");
         assert!(M::STATE_VERSION > 0, "state versions start at 1");
         let codec = <M::Codec as CodecName>::NAME;
-        Self { name, version, state: StateVersions::of::<M>(), codec }
+        Self { name, version, state: StateVersions::of::<M>(), codec, is_strict: M::__IS_STRICT }
     }
 
     /// Length of the JSON in bytes.
@@ -55,7 +56,7 @@ impl Manifest {
             .text(self.codec)
             .text("\",\"sdk\":\"")
             .text(env!("CARGO_PKG_VERSION"))
-            .text("\"}")
+            .text(if self.is_strict { "\",\"strict\":true}" } else { "\"}" })
     }
 }
 
@@ -138,6 +139,7 @@ mod tests {
                 tables: &[],
             },
             codec: "raw",
+            is_strict: true,
         };
         const JSON: [u8; MANIFEST.json_bytes()] = MANIFEST.to_json();
         let parsed: serde_json::Value = serde_json::from_slice(&JSON).expect("valid JSON");
@@ -146,7 +148,7 @@ mod tests {
             serde_json::json!({
                 "name": "kv", "version": "0.1.0-rc.1", "abi": 1, "state-version": 4_294_967_295_u32,
                 "migrates-from": [1, 20], "migrates-down-to": [], "codec": "raw",
-                "sdk": env!("CARGO_PKG_VERSION"),
+                "sdk": env!("CARGO_PKG_VERSION"), "strict": true,
             })
         );
     }

@@ -2,7 +2,6 @@
 //!
 //! This file passes the reserved calls to the sender's side, [`pairs`], and to the receiver's side, [`inbox`].
 
-mod dropped_fields;
 pub(crate) mod inbox;
 pub(crate) mod pairs;
 pub mod protocol;

@@ -79,6 +79,8 @@ pub trait Module: Sized + 'static {
     /// The tables of keys, messages and outboxes, if the module has any.
     #[doc(hidden)]
     const __MESSAGING: Option<crate::messages::Messaging<Self>> = None;
+    #[doc(hidden)]
+    const __IS_STRICT: bool = cfg!(feature = "strict");
 
     /// Codec of the payloads, such as [`Json`](crate::Json).
     type Codec: CodecName

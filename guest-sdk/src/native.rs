@@ -2,12 +2,10 @@
 
 use std::any::Any;
 use std::cell::RefCell;
-use std::marker::PhantomData;
 use std::panic::{self, AssertUnwindSafe, PanicHookInfo};
 use std::sync::Once;
 
 use crate::entry;
-use crate::functions::checks::ListedWrites;
 use crate::module::Module;
 
 pub use crate::compat::native::*;
@@ -53,7 +51,7 @@ pub fn call<M: Module>(
     export: Export,
     input: &[u8],
 ) -> Result<Vec<u8>, CallAborted> {
-    call_through::<M>(entry::run::<M>, host, export, input)
+    call_through(entry::run::<M>, host, export, input)
 }
 
 /// As [`call`], but also with the exports for users, if `M` has them.
@@ -65,10 +63,10 @@ pub fn call_exported<M: ExportedModule>(
     export: Export,
     input: &[u8],
 ) -> Result<Vec<u8>, CallAborted> {
-    call_through::<M>(M::__RUN, host, export, input)
+    call_through(M::__RUN, host, export, input)
 }
 
-fn call_through<M: Module>(
+fn call_through(
     run: entry::Run,
     host: &dyn Host,
     export: Export,
@@ -84,11 +82,6 @@ fn call_through<M: Module>(
             }
         }));
     });
-    // A migration may write collections that only the other version has.
-    let is_checked = M::__DEFINITION.is_some()
-        && matches!(export, Export::Apply | Export::Init | Export::UserCommand);
-    let checked = ListedWrites::<M>(host, PhantomData);
-    let host = if is_checked { &checked } else { host };
     let outer_call = PANIC.replace(Some(PanicReport::default()));
     let result = panic::catch_unwind(AssertUnwindSafe(|| run(host, export, input)));
     let report = PANIC.replace(outer_call);

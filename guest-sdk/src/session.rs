@@ -128,7 +128,7 @@ pub struct Timestamp(u64);
 
 impl<'de> Deserialize<'de> for Timestamp {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        crate::store::stored_type::meaning("timestamp", u64::deserialize(deserializer)).map(Self)
+        crate::codec::time::deserialize(deserializer).map(Self)
     }
 }
 

@@ -9,7 +9,9 @@ pub(crate) mod atomic;
 mod budget;
 pub(crate) mod check;
 mod collection;
+pub(crate) mod cron;
 mod cursor;
+pub(crate) mod declaration;
 mod duplicates;
 mod item;
 mod job;
@@ -64,6 +66,7 @@ pub use typed_jobs::TypedJobs;
 
 use std::fmt;
 
+use crate::codec::time::as_stored;
 use crate::codec::{Codec, Malformed};
 use crate::error::{Error, Result};
 use crate::host::{Host, KEY_BYTES_MAX, KeyRange, Order, Parts, VALUE_BYTES_MAX};
@@ -79,15 +82,17 @@ struct Manual;
 
 mod sealed {
     /// Prevents implementations in other crates.
-    pub trait Sealed {}
+    pub trait Sealed {
+        fn declaration(&self) -> super::declaration::Declaration;
+    }
 }
 
 /// Implements `Sealed` for the handle of a collection, and a `Debug` that shows only its name.
 macro_rules! handle {
-    ($type:ident $(<$($parameter:ident),+>)?, |$this:ident| $name:expr) => {
-        handle!($type $(<$($parameter),+>)?, |$this| $name, |_this| $crate::store::row_versions::RowVersions::PLAIN);
+    ($type:ident $(<$($parameter:ident),+>)?, |$this:ident| $declaration:expr) => {
+        handle!($type $(<$($parameter),+>)?, |$this| $declaration, |_this| $crate::store::row_versions::RowVersions::PLAIN);
     };
-    ($type:ident $(<$($parameter:ident),+>)?, |$this:ident| $name:expr, |$owner:ident| $versions:expr) => {
+    ($type:ident $(<$($parameter:ident),+>)?, |$this:ident| $declaration:expr, |$owner:ident| $versions:expr) => {
         impl $(<$($parameter),+>)? $type $(<$($parameter),+>)? {
             /// `#[module]` calls this at compile time for each of its collections.
             #[doc(hidden)]
@@ -97,12 +102,17 @@ macro_rules! handle {
             }
         }
 
-        impl $(<$($parameter),+>)? $crate::store::sealed::Sealed for $type $(<$($parameter),+>)? {}
+        impl $(<$($parameter),+>)? $crate::store::sealed::Sealed for $type $(<$($parameter),+>)? {
+            fn declaration(&self) -> $crate::store::declaration::Declaration {
+                let $this = self;
+                $declaration
+            }
+        }
 
         impl $(<$($parameter),+>)? std::fmt::Debug for $type $(<$($parameter),+>)? {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 let $this = self;
-                f.debug_tuple(stringify!($type)).field(&$name).finish()
+                f.debug_tuple(stringify!($type)).field(&$declaration.name.0).finish()
             }
         }
     };
@@ -309,7 +319,8 @@ impl Name {
 
     /// Decodes a stored value of this collection.
     fn decode_value<V, C: Codec<V>>(self, stored: &[u8]) -> Result<V> {
-        C::decode(stored).map_err(|malformed| Error::malformed_state(self.0, &malformed))
+        as_stored(|| C::decode(stored))
+            .map_err(|malformed| Error::malformed_state(self.0, &malformed))
     }
 
     /// Decodes a stored entry. Returns `None` if it belongs to another collection.

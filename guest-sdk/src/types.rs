@@ -94,10 +94,15 @@ mod dates {
         }
     }
 
-    /// A time before 1970 becomes the start of 1970.
+    /// A time before 1970 panics. Without the feature `strict`, it becomes the start of 1970.
     impl From<DateTime<Utc>> for Timestamp {
         fn from(time: DateTime<Utc>) -> Self {
-            Self::from_micros(time.timestamp_micros().try_into().unwrap_or(0))
+            let micros = u64::try_from(time.timestamp_micros());
+            assert!(
+                micros.is_ok() || !cfg!(feature = "strict"),
+                "a Timestamp cannot hold {time}, which is before 1970: keep the DateTime or NaiveDate"
+            );
+            Self::from_micros(micros.unwrap_or(0))
         }
     }
 

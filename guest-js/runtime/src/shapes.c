@@ -8,11 +8,13 @@
 typedef enum {
     SHAPE_OTHER, SHAPE_STRING, SHAPE_BOOLEAN, SHAPE_NULL, SHAPE_INTEGER, SHAPE_BIGINT, SHAPE_FLOAT, SHAPE_TIMESTAMP,
     SHAPE_UUID, SHAPE_ENUM, SHAPE_MAYBE, SHAPE_DEFAULT, SHAPE_ARRAY, SHAPE_TUPLE, SHAPE_OBJECT, SHAPE_UNION,
+    SHAPE_DATE,
 } ShapeKind;
 
 #define FIELDS_MAX 32
 #define UUID_BYTES 16
 #define UUID_CHARACTERS 36
+#define DATE_CHARACTERS 10
 /* Below this, a number of milliseconds can tell all microseconds apart. */
 #define EXACT_MICROS_MAX ((1ll << 43) * 1000)
 
@@ -60,7 +62,21 @@ static bool is_uuid(JSValueConst value) {
     return true;
 }
 
+/* Leaves the 29th of February to the library. */
+static bool is_date(JSValueConst value) {
+    static const uint8_t month_days[] = {0, 31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31};
+    JSString *text = as_narrow_string(value);
+    if (!text || text->len != DATE_CHARACTERS) return false;
+    const uint8_t *at = str8(text);
+    for (uint32_t i = 0; i < DATE_CHARACTERS; i++) {
+        if (i == 4 || i == 7 ? at[i] != '-' : !is_digit(at[i])) return false;
+    }
+    int month = 10 * (at[5] - '0') + at[6] - '0', day = 10 * (at[8] - '0') + at[9] - '0';
+    return month <= 12 && 1 <= day && day <= month_days[month];
+}
+
 static bool is_text_of(JSContext *ctx, Shape shape, JSValueConst value) {
+    if (shape.kind == SHAPE_DATE) return is_date(value);
     if (shape.kind == SHAPE_UUID) return is_uuid(value);
     for (uint32_t i = 0; i < shape.count; i++) {
         if (JS_IsStrictEqual(ctx, shape.parts[i], value)) return true;
@@ -149,6 +165,7 @@ static bool put_as(JSContext *ctx, JSValueConst description, JSValueConst value)
     switch (shape.kind) {
     case SHAPE_STRING:
     case SHAPE_UUID:
+    case SHAPE_DATE:
     case SHAPE_ENUM:
         return is_text_of(ctx, shape, value) && !put_quoted(ctx, value);
     case SHAPE_BOOLEAN:
@@ -292,6 +309,7 @@ static JSValue read_as(JsonReader *reader, JSValueConst description) {
     switch (shape.kind) {
     case SHAPE_STRING:
     case SHAPE_UUID:
+    case SHAPE_DATE:
     case SHAPE_ENUM:
         return take(reader, '"') ? checked_text(reader->ctx, shape, read_string(reader)) : JS_EXCEPTION;
     case SHAPE_BOOLEAN:

@@ -18,11 +18,11 @@ import {
 import { type Bytes, host } from "../runtime.ts";
 import { valuesOf } from "../store/collection.ts";
 import { atomically, put } from "../store/store.ts";
-import { fit } from "../types/fit.ts";
 import { BAD, reason } from "../types/mismatch.ts";
 import { kebabCase, object } from "../types/object.ts";
 import { t } from "../types/t.ts";
 import { type AnyType, type Infer, Type } from "../types/type.ts";
+import { refusingUnknown } from "../types/unknown-fields.ts";
 import {
   advanced,
   allRecords,
@@ -156,20 +156,11 @@ function admit(
   const { type, key, definition } = handler;
   if (!definition.from.includes(from.service))
     return `its handler does not accept the sender ${from.service}`;
-  const value = readWhole(type, body);
+  // A newer sender may have added a field, which must not get lost.
+  const value = refusingUnknown(type.read, body, "not-null");
   if (value === BAD) return `it is unreadable: ${reason()}`;
   const misplaced = key && refusalOf(() => checkOwned(place, key.of(value)));
   return misplaced ? misplaced.message : () => synchronous(definition.handler(cx, value as never, from));
-}
-
-/** A newer sender may have added a field, which must not get lost. */
-function readWhole(type: AnyType, body: unknown): unknown {
-  fit.refusesUnknown = true;
-  try {
-    return type.read(body);
-  } finally {
-    fit.refusesUnknown = false;
-  }
 }
 
 function errorText(refusal: Refusal): string {

@@ -7,8 +7,9 @@ import { declare, registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { writeWhole } from "../types/containers.ts";
 import { fit } from "../types/fit.ts";
-import { BAD, reason, wrongType } from "../types/mismatch.ts";
+import { BAD, type Bad, reason, wrongType } from "../types/mismatch.ts";
 import type { AnyType, KeyCodec, KeyType } from "../types/type.ts";
+import { convertWhole } from "../types/unknown-fields.ts";
 import type { Budget } from "./budget.ts";
 import type { CapabilityList } from "./session-hooks.ts";
 import { checkKey, past, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
@@ -133,7 +134,13 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
     } catch (error) {
       throw error instanceof SyntaxError ? malformedState(name, error.message) : error;
     }
-    const value = read(json);
+    let value: V | Bad;
+    fit.isLoading = true;
+    try {
+      value = read(json);
+    } finally {
+      fit.isLoading = false;
+    }
     if (value === BAD) throw malformedState(name, reason());
     return value;
   };
@@ -141,7 +148,7 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
     let json: unknown;
     fit.isStoring = true;
     try {
-      json = write(value);
+      json = convertWhole(write, value, `a write to ${name}`);
     } finally {
       fit.isStoring = false;
     }

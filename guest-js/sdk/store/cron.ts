@@ -1,4 +1,6 @@
-// Expressions of cron, in UTC. The library for Rust has the same rules and messages.
+// Expressions of cron. The library for Rust has the same rules and messages.
+
+import { DAY_MINUTES, findZone, periodOf, repeatsATime, type TimeZone } from "./time-zone.ts";
 
 interface Field {
   name: string;
@@ -28,15 +30,37 @@ const SHORTHANDS = new Map([
 const MONTH_DAYS = [0, 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
 /** The values of each field. A day matches if it is in `days` or in `weekdays`. */
-export type Cron = [minutes: number[], hours: number[], days: number[], months: number[], weekdays: number[]];
+type Values = [minutes: number[], hours: number[], days: number[], months: number[], weekdays: number[]];
+
+export interface Cron {
+  fields: Values;
+  zone: TimeZone;
+}
 
 /** `fail` gets the cause if the expression is wrong, or names no time that exists. */
 export function parseCron(expression: string, fail: (cause: string) => never): Cron {
-  const texts = (SHORTHANDS.get(expression.trim()) ?? expression).trim().split(/\s+/);
-  if (texts.length !== 5) fail("expected 5 fields: minute, hour, day of month, month and day of week");
+  const words = expression.split(/\s+/).filter((word) => word !== "");
+  const name = /^(?:CRON_)?TZ=(.*)/.exec(words[0] ?? "")?.[1];
+  const zone = findZone(name ?? "UTC") ?? fail(`"${name}" is not a time zone, such as Europe/Berlin`);
+  return { fields: parseFields(name === undefined ? words : words.slice(1), fail), zone };
+}
+
+function parseFields(words: string[], fail: (cause: string) => never): Values {
+  const [word = ""] = words;
+  const texts =
+    words.length === 1 && word.startsWith("@")
+      ? (SHORTHANDS.get(word.toLowerCase())?.split(" ") ??
+        fail(`expected @hourly, @daily, @weekly, @monthly or @yearly, not "${word}"`))
+      : words;
+  if (texts.length !== 5) {
+    const fields = "minute, hour, day of month, month and day of week";
+    fail(
+      `expected 5 fields, not ${texts.length}: ${fields}. A time zone comes first, as in CRON_TZ=Europe/Berlin`,
+    );
+  }
   const [minutes, hours, days, months, weekdays] = FIELDS.map((field, at) =>
     (texts[at] as string).split(",").flatMap((item) => valuesOf(item, field, fail)),
-  ) as Cron;
+  ) as Values;
   const isEvery = (at: number) => texts[at] === "*" || texts[at] === "*/1";
   if (!isEvery(4)) return [minutes, hours, isEvery(2) ? [] : days, months, weekdays.map((day) => day % 7)];
   const exists = months.some((month) => Math.min(...days) <= (MONTH_DAYS[month] as number));
@@ -72,14 +96,38 @@ function splitOnce(text: string, separator: string): [string, string?] {
   return at < 0 ? [text] : [text.slice(0, at), text.slice(at + 1)];
 }
 
-/** Returns the first time after the minute `after`. Both are minutes since 1970. */
-export function nextMinute([minutes, hours, days, months, weekdays]: Cron, after: number): number {
-  for (let minute = after + 1; ; ) {
+/**
+ * Returns the first time after the minute `after`. Both are minutes since 1970.
+ *
+ * A time that the clocks skip is due when they do so, and one that they repeat is due once. An expression for every
+ * hour keeps its rhythm instead.
+ */
+export function nextMinute({ fields, zone }: Cron, after: number): number {
+  const keepsRhythm = new Set(fields[1]).size === 24;
+  let period = periodOf(zone, after);
+  for (let first = after + 1; ; ) {
+    const local = firstMatch(fields, first + period.offset);
+    const due = local - period.offset;
+    if (due < period.end) {
+      if (keepsRhythm || !repeatsATime(zone, due)) return due;
+      first = due + 1;
+      continue;
+    }
+    first = period.end;
+    period = periodOf(zone, first);
+    if (!keepsRhythm && local < first + period.offset) return first;
+  }
+}
+
+/** Returns the first local time from `start` on that the fields name. */
+function firstMatch([minutes, hours, days, months, weekdays]: Values, start: number): number {
+  for (let minute = start; ; ) {
     const date = new Date(minute * 60_000);
+    const ofDay = 60 * date.getUTCHours() + date.getUTCMinutes();
     const isDay = days.includes(date.getUTCDate()) || weekdays.includes(date.getUTCDay());
-    if (!isDay || !months.includes(date.getUTCMonth() + 1)) minute += 1440 - (minute % 1440);
-    else if (!hours.includes(date.getUTCHours())) minute += 60 - (minute % 60);
-    else if (!minutes.includes(minute % 60)) minute++;
+    if (!isDay || !months.includes(date.getUTCMonth() + 1)) minute += DAY_MINUTES - ofDay;
+    else if (!hours.includes(date.getUTCHours())) minute += 60 - (ofDay % 60);
+    else if (!minutes.includes(ofDay % 60)) minute++;
     else return minute;
   }
 }

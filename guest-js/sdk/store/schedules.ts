@@ -18,7 +18,8 @@ export interface Schedule {
 }
 
 /**
- * Runs `handler` at the times of a cron expression, in UTC: `schedule("digest", "0 8 * * MON", handler)`.
+ * Runs `handler` at the times of a cron expression: `schedule("digest", "0 8 * * MON", handler)`. They are in
+ * UTC, unless the expression begins with a time zone, such as `CRON_TZ=Europe/Berlin`.
  *
  * `due` is the planned time. After an outage, the handler runs once for all missed times, with the first of them.
  */
@@ -50,7 +51,9 @@ export function fireSchedule(cx: Context, { due, key, payload }: FiredTimer): bo
   const found = registry.schedules.find(({ name }) => key === `${PREFIX}${name} ${due / MINUTE_MICROS}`);
   if (found && host.toUtf8(found.expression) === payload) {
     setNext(found);
-    synchronous(found.handler(cx, due / 1000));
+    // Another version of the module may have had other rules for the time zone.
+    const minute = due / MINUTE_MICROS;
+    if (nextMinute(found.cron, minute - 1) === minute) synchronous(found.handler(cx, due / 1000));
   }
   return true;
 }

@@ -81,7 +81,12 @@ function convert(schema: JsonSchema, depth: number): StoredType {
 }
 
 /** Returns the types of the fields of a key, without those that have no bytes. */
-export function keyFields(type: StoredType): string[] {
-  if (typeof type === "string") return type === "null" ? [] : [type];
-  return "tuple" in type ? type.tuple.flatMap(keyFields) : ["string"];
+export function keyFields(type: AnyType): string[] {
+  const fieldsOf = (schema: JsonSchema): string[] => {
+    if (Array.isArray(schema.prefixItems)) return schema.prefixItems.flatMap(fieldsOf);
+    // A date is a string in a value, but not in a key.
+    const stored = schema.format === "date" ? "date" : convert(schema, 0);
+    return stored === "null" ? [] : [typeof stored === "string" ? stored : "string"];
+  };
+  return fieldsOf(type.schema(new Inlining("received")));
 }

@@ -80,7 +80,7 @@ export function showKey(position: number, key: Bytes): Bytes {
   const { name, key: type } = registry.stored[position] as Stored;
   const keys = keysOf(name, type);
   if (refusalOf(() => keys.decode(keys.prefix + key))) return "";
-  const fields = keyFields(storedType(type));
+  const fields = keyFields(type);
   const types = fields.length > 1 ? `(${fields.join(", ")})` : fields.join("");
   return host.toUtf8(`${types}\0${keyText(keys, keys.prefix + key)}`);
 }

@@ -11,6 +11,7 @@ import { BAD, reason } from "../types/mismatch.ts";
 import { kebabCase, object } from "../types/object.ts";
 import { t } from "../types/t.ts";
 import { type AnyType, encodeJson, type Infer } from "../types/type.ts";
+import { convertWhole } from "../types/unknown-fields.ts";
 import { type Values, valuesOf } from "./collection.ts";
 import { type Job, jobType } from "./job.ts";
 import { type JobLimits, JobList } from "./job-list.ts";
@@ -92,10 +93,11 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     if (outcome === "begun") this.confirm(job);
     else if (outcome === "running") this.startTimer(job);
     else if (outcome === "done") {
-      const value = this.options.returns?.read(result) as R;
+      const { returns } = this.options;
+      const value = (returns && convertWhole(returns.read, result, `a result of ${this.name}`)) as R;
       if (value === BAD) throw malformedPayload("result", reason());
       if (later) {
-        put(this.resultKey(id), this.options.returns ? this.results.encode(value) : "null");
+        put(this.resultKey(id), returns ? this.results.encode(value) : "null");
         console.error(`${this.name}: the result of job ${id} waits until the module takes it: ${error}`);
         this.postpone(cx, job, error);
       } else this.finish(cx, job, value);

@@ -8,8 +8,10 @@ export const fit = {
   isStoring: false,
   /** True while a union compares its variants. Objects count the fields that they drop only then. */
   isComparing: false,
-  /** True while a message is read. Objects then refuse a field that they do not know, unless it is `null`. */
-  refusesUnknown: false,
+  /** True while a value is read from the store. Text then never stands for a time. */
+  isLoading: false,
+  /** The unknown fields that objects refuse. They drop the others. */
+  refusesUnknown: false as false | "all" | "not-null",
   /** Grows by 1 for each value that is filled in, renamed or rounded, and by `DROPPED` for each lost field. */
   distance: 0,
 };

@@ -6,6 +6,8 @@ import { inspect } from "../inspect.ts";
 export const BAD: unique symbol = Symbol("bad");
 export type Bad = typeof BAD;
 
+export const NO_SUCH_FIELD = "no such field";
+
 const SHOWN_CHARS_MAX = 60;
 
 export interface Mismatch {
@@ -42,6 +44,7 @@ export function restore(earlier: Mismatch): Bad {
 /** Describes the last mismatch. */
 export function reason(): string {
   const { expected, value, path } = last;
+  if (expected === NO_SUCH_FIELD) return `unknown field \`${path}\``;
   const isField = !/(^|\.)\d*$/.test(path);
   if (value === undefined && isField) return `missing field \`${path}\``;
   const shown = inspect(typeof value === "string" ? value.slice(0, SHOWN_CHARS_MAX) : value, 0);

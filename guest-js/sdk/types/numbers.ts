@@ -1,7 +1,8 @@
 // Integers, floating-point numbers and times. None of them rounds an integer.
 
 import { host, isInModule } from "../runtime.ts";
-import { inexact } from "./fit.ts";
+import { A_TIME, parseTime } from "./calendar.ts";
+import { fit, inexact } from "./fit.ts";
 import { BAD, type Bad, mismatch, wrongType } from "./mismatch.ts";
 import { Kind } from "./shape.ts";
 import { type KeyCodec, type KeyType, keyType, Type } from "./type.ts";
@@ -136,9 +137,19 @@ function fromMicros(json: unknown): number | Bad {
   return mismatch("microseconds since 1970 that need no rounding", json);
 }
 
+function readTime(json: unknown): number | Bad {
+  if (fit.isLoading || typeof json === "number" || typeof json === "bigint") return fromMicros(json);
+  const micros = typeof json === "string" ? parseTime(json) : mismatch(A_TIME, json);
+  // In a union, a string keeps the text.
+  return micros === BAD ? BAD : inexact(fromMicros(micros > MAX_SAFE_INTEGER ? micros : Number(micros)));
+}
+
 export const timestamp = keyType<number>({
-  read: fromMicros,
+  read: readTime,
   write(millis) {
+    if (typeof millis === "number" && millis < 0) {
+      return mismatch("a time in 1970 or later (t.date() has earlier days)", millis);
+    }
     const micros = toMicros(millis);
     return micros === BAD || fromMicros(micros) === millis ? micros : inexact(micros);
   },

@@ -2,7 +2,7 @@
 
 import type { Definitions, JsonSchema } from "./definitions.ts";
 import { DROPPED, fit, inexact } from "./fit.ts";
-import { BAD, inside, mismatch } from "./mismatch.ts";
+import { BAD, inside, mismatch, NO_SUCH_FIELD } from "./mismatch.ts";
 import { OTHER, objectShape } from "./shape.ts";
 import { type AnyType, type Infer, type Presence, Type } from "./type.ts";
 
@@ -36,7 +36,7 @@ export function hasFields(value: unknown): value is Record<string, unknown> {
   );
 }
 
-/** Returns a function that converts the fields of an object in order, and drops all others. */
+/** Returns a function that converts the fields of an object in order. `fit` decides on all others. */
 function converter(steps: Step[]): (value: unknown) => never {
   const fields = steps.map((step) => ({ ...step, isInherited: step.from in Object.prototype }));
   const known = new Set(steps.map((step) => step.from));
@@ -54,8 +54,8 @@ function converter(steps: Step[]): (value: unknown) => never {
       for (const name in value) {
         if (known.has(name) || value[name] === undefined) continue;
         fit.distance += DROPPED;
-        if (!fit.refusesUnknown || value[name] === null) continue;
-        mismatch("only known fields", value[name]);
+        if (!fit.refusesUnknown || (fit.refusesUnknown === "not-null" && value[name] === null)) continue;
+        mismatch(NO_SUCH_FIELD, value[name]);
         return inside(name) as never;
       }
     }

@@ -30,6 +30,7 @@ export const Kind = {
   object: 14,
   /** [...shapes], of which no two take the same value */
   union: 15,
+  date: 16,
 } as const;
 
 /** A type that only the library converts. */

@@ -1,5 +1,6 @@
 // The functions that describe values.
 
+import { date } from "./calendar.ts";
 import { array, type Json, json, record, recursive, type TupleType, tuple } from "./containers.ts";
 import { bigInteger, float, integer, type Limits, timestamp } from "./numbers.ts";
 import { type Fields, type ObjectOf, object } from "./object.ts";
@@ -36,8 +37,10 @@ export const t = {
   /** A finite floating-point number. */
   number: (): Type<number> => float,
 
-  /** Milliseconds since 1970, like `cx.time`. In JSON, it is microseconds. */
+  /** Milliseconds since 1970, like `cx.time`. In JSON, it is microseconds, or text of RFC 3339. */
   timestamp: (): KeyType<number> => timestamp,
+  /** A day without a time or a zone, such as "1957-03-09". */
+  date: (): KeyType<string> => date,
   /** A UUID, such as `cx.uuid()` or `cx.session`. */
   uuid: (): KeyType<string> => uuid,
   /** In JSON, bytes are a string in base64. */
@@ -47,7 +50,7 @@ export const t = {
   /** One of these strings. */
   enum: <const S extends [string, ...string[]]>(...values: S): KeyType<S[number]> => oneOfStrings(values),
 
-  /** An object with these fields. Other fields are dropped. */
+  /** An object with these fields. An argument or a stored value with another field is refused. */
   object: <F extends Fields>(fields: F): Type<ObjectOf<F>> => object(fields),
   array: <T>(item: AnyType<T>): Type<T[]> => array(item),
   tuple: <D extends [AnyType, ...AnyType[]]>(...items: D): TupleType<D> => tuple(items),

@@ -34,6 +34,11 @@ interface Tree {
   children: Tree[];
 }
 
+const visit = item(
+  "visit",
+  t.object({ name: t.string(), address: t.object({ city: t.string() }).optional() }),
+);
+
 const commands = {
   string: asKey("string", t.string()),
   boolean: asKey("boolean", t.boolean()),
@@ -49,6 +54,7 @@ const commands = {
   u64: asKey("u64", t.u64()),
   i64: asKey("i64", t.i64()),
   timestamp: asKey("timestamp", t.timestamp()),
+  date: asKey("date", t.date()),
   uuid: asKey("uuid", t.uuid()),
   bytes: asKey("bytes", t.bytes()),
   tuple: asKey("tuple", t.tuple(t.tuple(t.u8(), t.string()), t.i32(), t.boolean())),
@@ -73,6 +79,7 @@ const commands = {
     "tagged",
     t.union(t.object({ kind: t.literal("a"), x: t.u8() }), t.object({ kind: t.literal("b"), x: t.string() })),
   ),
+  timeOrText: asValue("time-or-text", t.union(t.timestamp(), t.string())),
   placeOrder: command({
     aliases: ["buy"],
     args: {
@@ -97,7 +104,11 @@ function slowly({ args }: { args: unknown }, name: string) {
 const slow = Object.entries(commands).map(([name, usual]) => [`slow-${name}`, slowly(usual, `slow-${name}`)]);
 
 export default defineModule({
-  commands: { ...(Object.fromEntries(slow) as object), ...commands },
+  commands: {
+    ...(Object.fromEntries(slow) as object),
+    ...commands,
+    storeAsItIs: command({ args: t.json(), handler: (cx, json) => visit.set(cx, json as never) }),
+  },
   queries: {
     ping: query({ allow: () => true, handler() {} }),
   },

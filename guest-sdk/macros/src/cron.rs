@@ -19,20 +19,63 @@ const FIELDS: [Field; 5] = [
     Field { name: "day of week", min: 0, max: 7, names: WEEKDAYS },
 ];
 const MONTH_DAYS: [u32; 13] = [0, 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+const SHORTHANDS: [(&str, &str); 7] = [
+    ("@hourly", "0 * * * *"),
+    ("@daily", "0 0 * * *"),
+    ("@midnight", "0 0 * * *"),
+    ("@weekly", "0 0 * * 0"),
+    ("@monthly", "0 0 1 * *"),
+    ("@yearly", "0 0 1 1 *"),
+    ("@annually", "0 0 1 1 *"),
+];
+const TIME_ZONES: &str = include_str!("time_zones.txt");
+
+/// The parts of `quorate_guest::__private::Cron`.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Expression {
+    pub(crate) fields: [u64; 5],
+    pub(crate) offset: i64,
+    pub(crate) yearly: Vec<i64>,
+    pub(crate) dated: Vec<i64>,
+}
+
+pub(crate) fn parse(expression: &str) -> Result<Expression, String> {
+    let mut words: Vec<_> = expression.split_whitespace().collect();
+    let named = words
+        .first()
+        .and_then(|word| word.strip_prefix("CRON_TZ=").or_else(|| word.strip_prefix("TZ=")));
+    words.drain(..usize::from(named.is_some()));
+    let zone = named.unwrap_or("UTC");
+    let rules = TIME_ZONES.lines().find_map(|line| {
+        let (rules, names) = line.rsplit_once('|')?;
+        names.split(' ').any(|name| name == zone).then_some(rules)
+    });
+    let rules =
+        rules.ok_or_else(|| format!("\"{zone}\" is not a time zone, such as Europe/Berlin"))?;
+    let numbers = |part: &str| part.split(' ').filter_map(|number| number.parse().ok()).collect();
+    let parts: Vec<Vec<i64>> = rules.split('|').map(numbers).collect();
+    let [offset, yearly, dated] = parts.try_into().expect("a zone has three parts");
+    Ok(Expression { fields: fields(&words)?, offset: offset[0], yearly, dated })
+}
 
 /// Returns a bit for each value of the five fields. A day matches if it is in the third or in the fifth.
-pub(crate) fn parse(expression: &str) -> Result<[u64; 5], String> {
-    let expression = match expression.trim() {
-        "@hourly" => "0 * * * *",
-        "@daily" | "@midnight" => "0 0 * * *",
-        "@weekly" => "0 0 * * 0",
-        "@monthly" => "0 0 1 * *",
-        "@yearly" | "@annually" => "0 0 1 1 *",
-        other => other,
+fn fields(words: &[&str]) -> Result<[u64; 5], String> {
+    let texts: Vec<_> = match words {
+        [word] if word.starts_with('@') => {
+            let found = SHORTHANDS.iter().find(|(name, _)| name.eq_ignore_ascii_case(word));
+            let (_, fields) = found.ok_or_else(|| {
+                format!("expected @hourly, @daily, @weekly, @monthly or @yearly, not \"{word}\"")
+            })?;
+            fields.split(' ').collect()
+        }
+        _ => words.to_vec(),
     };
-    let texts: Vec<_> = expression.split_whitespace().collect();
     if texts.len() != 5 {
-        return Err("expected 5 fields: minute, hour, day of month, month and day of week".into());
+        return Err(format!(
+            "expected 5 fields, not {}: minute, hour, day of month, month and day of week. \
+             A time zone comes first, as in CRON_TZ=Europe/Berlin",
+            texts.len()
+        ));
     }
     let mut fields = [0; 5];
     for ((bits, field), text) in fields.iter_mut().zip(&FIELDS).zip(&texts) {

@@ -19,7 +19,13 @@ pub(crate) fn module(module: &Module) -> TokenStream {
         collections.iter().map(|path| quote_spanned!(path.span()=> #path.__row_versions()));
     let collections = collections.iter().filter(|path| !is_outbox(path));
     let collections = collections.map(|path| quote_spanned!(path.span()=> &#path));
-    let timers = module.hooks.iter().filter(|hook| hook.kind == "timer").map(|hook| &hook.subject);
+    let timers = module.hooks.iter().filter(|hook| hook.kind == "timer");
+    let timers: Vec<_> = timers.map(|hook| &hook.subject).collect();
+    let strict = module.is_strict.then(|| {
+        quote!(
+            const __IS_STRICT: bool = true;
+        )
+    });
     let schedules = module.hooks.iter().filter(|hook| hook.kind == "schedule").map(schedule);
     let request = module.request.as_ref().map_or_else(|| quote!(()), |ty| quote!(#ty));
     let errors = match &module.error {
@@ -44,7 +50,9 @@ pub(crate) fn module(module: &Module) -> TokenStream {
                     commands: &[#(#commands),*],
                     queries: &[#(#queries),*],
                     errors: #errors,
+                    timers: &[#(#timers.__declaration()),*],
                 });
+            #strict
             #messaging
             type Codec = ::quorate_guest::Json;
             type Command = ::quorate_guest::__private::Call<Self, false>;

@@ -7,6 +7,7 @@ mod cron;
 mod error;
 mod expand;
 mod field;
+mod key;
 mod message;
 mod module;
 
@@ -26,4 +27,10 @@ pub fn module(options: TokenStream, item: TokenStream) -> TokenStream {
 #[proc_macro_derive(ModuleError, attributes(error))]
 pub fn module_error(item: TokenStream) -> TokenStream {
     error::derive(&parse_macro_input!(item as syn::DeriveInput)).into()
+}
+
+#[proc_macro_derive(Key)]
+pub fn key(item: TokenStream) -> TokenStream {
+    let input = parse_macro_input!(item as syn::DeriveInput);
+    key::derive(&input).unwrap_or_else(syn::Error::into_compile_error).into()
 }

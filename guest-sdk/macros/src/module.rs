@@ -43,6 +43,8 @@ pub(crate) struct Module {
     pub(crate) error: Option<Type>,
     pub(crate) request: Option<Type>,
     pub(crate) relay: Option<LitStr>,
+    /// Stands for the feature `strict` in the tests of the library, which need both kinds of modules in one build.
+    pub(crate) is_strict: bool,
     pub(crate) commands: Vec<Function>,
     pub(crate) queries: Vec<Function>,
     pub(crate) handlers: Vec<Handler>,
@@ -129,6 +131,7 @@ impl Module {
             error: None,
             request: None,
             relay: None,
+            is_strict: false,
             commands: Vec::new(),
             queries: Vec::new(),
             handlers: Vec::new(),
@@ -156,6 +159,7 @@ impl Module {
             "error" => self.error = Some(option.value()?.parse()?),
             "request" => self.request = Some(option.value()?.parse()?),
             "relay" => self.relay = Some(option.value()?.parse()?),
+            "__strict" => self.is_strict = true,
             "collections" => {
                 let list;
                 syn::parenthesized!(list in option.input);
@@ -355,15 +359,20 @@ impl Hook {
 /// Returns the fields of `quorate_guest::__private::Schedule`, without its function.
 fn schedule(function: &Ident, expression: &LitStr) -> Result<TokenStream> {
     let (name, text) = (function.unraw().to_string().to_kebab_case(), expression.value());
-    let fields = cron::parse(&text).map_err(|cause| {
-        Error::new_spanned(
-            expression,
-            format!("the schedule {name} cannot run at {text:?}: {cause}"),
-        )
-    })?;
-    Ok(
-        quote!(name: #name, expression: #text, cron: ::quorate_guest::__private::Cron([#(#fields),*])),
-    )
+    let cron::Expression { fields, offset, yearly, dated } =
+        cron::parse(&text).map_err(|cause| {
+            Error::new_spanned(
+                expression,
+                format!("the schedule {name} cannot run at {text:?}: {cause}"),
+            )
+        })?;
+    let zone = quote!(::quorate_guest::__private::TimeZone {
+        offset: #offset,
+        yearly: &[#(#yearly),*],
+        dated: &[#(#dated),*],
+    });
+    let cron = quote!(::quorate_guest::__private::Cron { fields: [#(#fields),*], zone: #zone });
+    Ok(quote!(name: #name, expression: #text, cron: #cron))
 }
 
 pub(crate) fn text_of(path: &Path) -> String {

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use super::Error;
 use crate::codec;
-use crate::functions::{AnyValue, ErrorVariant, FieldsJson, Values, decode_fields};
+use crate::functions::{AnyValue, ErrorVariant, FieldsJson, ValueType, Values, decode_fields};
 
 /// An enum of errors. Implement it with [`#[derive(ModuleError)]`](crate::ModuleError).
 #[diagnostic::on_unimplemented(note = "add `#[derive(ModuleError)]` to `{Self}`")]
@@ -49,7 +49,11 @@ impl Error {
     }
 
     fn of_variant(variant: &ErrorVariant, message: String, values: &[AnyValue]) -> Self {
-        match serde_json::to_string(&FieldsJson(variant.fields, values)) {
+        match serde_json::to_string(&FieldsJson {
+            fields: variant.fields,
+            values,
+            is_strict: false,
+        }) {
             Ok(fields) => {
                 let details = Details { name: variant.name.to_owned(), fields };
                 Self { code: variant.code, message, details: Some(Box::new(details)) }
@@ -64,7 +68,8 @@ impl Error {
         let json = self.details.as_ref().map_or("{}", |details| &details.fields);
         let json: BTreeMap<&str, &RawValue> = serde_json::from_str(json).ok()?;
         let fields = E::VARIANTS[index].fields;
-        let values = decode_fields(fields, &|field| json.get(fields[field].name).copied()).ok()?;
+        let json_of = |field: usize| json.get(fields[field].name).copied();
+        let values = decode_fields(fields, &json_of, ValueType::decode).ok()?;
         Some(E::join(index, &mut Values::new(values)))
     }
 

@@ -1,6 +1,7 @@
 //! The JSON of calls and their results (docs/reference/rust.md, "Commands and queries").
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -11,7 +12,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::value::Expected;
-use super::{AnyValue, Field, FieldsJson, Form, Function, TypedCall, Values, decode_fields};
+use super::{
+    AnyValue, Field, FieldsJson, Form, Function, TypedCall, ValueType, Values, decode_fields,
+};
 use crate::context::{Context, ReadContext};
 use crate::module::Module;
 use crate::{codec, place};
@@ -52,17 +55,32 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
 
     /// Encodes the call. The function must return `T`.
     pub fn typed<T>(self) -> TypedCall<T> {
-        #[cfg(not(target_arch = "wasm32"))]
-        for (parameter, value) in self.function().parameters.iter().zip(&self.arguments) {
-            if let Err(error) = (parameter.ty.check_argument)(&**value) {
-                return TypedCall::new(Err(error), None, &self.function().result);
-            }
-        }
         let (payload, key) = match self.key() {
-            Ok(key) => (codec::to_json(&self), key),
+            Ok(key) => (self.payload(), key),
             Err(error) => (Err(error), None),
         };
         TypedCall::new(payload, key, &self.function().result)
+    }
+
+    /// Fails if the module would receive other arguments.
+    fn payload(&self) -> crate::Result<Vec<u8>> {
+        let json = codec::to_json(self)?;
+        // Only options are compared: a module may refuse or tidy its arguments when it decodes them.
+        let Ok(received) = codec::from_json::<Self>(&json) else { return Ok(json) };
+        let arguments = self.arguments.iter().zip(&received.arguments);
+        for (Field { name, ty, .. }, (sent, received)) in
+            self.function().parameters.iter().zip(arguments)
+        {
+            let cause = match (ty.count_options)(&**received).cmp(&(ty.count_options)(&**sent)) {
+                Ordering::Less => "a `Some` of `None`, `()` or null would arrive as `None`",
+                Ordering::Greater if M::__IS_STRICT => {
+                    "a `None` would arrive as `Some`: check `default` and `skip_serializing_if`"
+                }
+                _ => continue,
+            };
+            return Err(codec::not_json(&format_args!("{cause}, in the field `{name}`")));
+        }
+        Ok(json)
     }
 }
 
@@ -96,20 +114,22 @@ impl<M: Module, const IS_QUERY: bool> fmt::Debug for Call<M, IS_QUERY> {
 
 impl<M: Module, const IS_QUERY: bool> Serialize for Call<M, IS_QUERY> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serialize(self.function(), &self.arguments, serializer)
+        let fields = self.function().parameters;
+        let arguments = FieldsJson { fields, values: &self.arguments, is_strict: M::__IS_STRICT };
+        serialize(self.function(), &arguments, serializer)
     }
 }
 
 fn serialize<S: Serializer>(
     function: &Function,
-    arguments: &[AnyValue],
+    arguments: &FieldsJson<'_>,
     serializer: S,
 ) -> Result<S::Ok, S::Error> {
-    let content = match (function.form, function.parameters, arguments) {
+    let content = match (function.form, arguments.fields, arguments.values) {
         (Form::Unnamed, [], _) => return serializer.serialize_unit(),
         (_, [], _) => return serializer.serialize_str(function.name),
         (Form::Transparent | Form::Unnamed, [only], [value]) => only.ty.encode(&**value),
-        (_, parameters, _) => serde_json::value::to_raw_value(&FieldsJson(parameters, arguments)),
+        _ => serde_json::value::to_raw_value(arguments),
     };
     let content = content.map_err(S::Error::custom)?;
     if function.form == Form::Unnamed {
@@ -132,23 +152,39 @@ impl<'de, M: Module, const IS_QUERY: bool> Deserialize<'de> for Call<M, IS_QUERY
             functions => deserializer.deserialize_any(CallVisitor(functions))?,
         };
         // Not in the visitor, where serde would add a position that does not belong to the value.
-        let arguments = decode(&Self::FUNCTIONS[index], &json).map_err(de::Error::custom)?;
-        Ok(Self::new(index, arguments))
+        let arguments = decode(&Self::FUNCTIONS[index], &json, M::__IS_STRICT);
+        Ok(Self::new(index, arguments.map_err(de::Error::custom)?))
     }
 }
 
 /// The JSON of each parameter that the client has sent. The list may end early.
 type ArgumentsJson<'de> = Vec<Option<&'de RawValue>>;
 
-fn decode(function: &Function, json: &[Option<&RawValue>]) -> Result<Vec<AnyValue>, String> {
+fn decode(
+    function: &Function,
+    json: &[Option<&RawValue>],
+    is_strict: bool,
+) -> Result<Vec<AnyValue>, String> {
     match (function.form, function.parameters, json) {
         (Form::Transparent | Form::Unnamed, [only], [Some(json)]) => {
-            Ok(vec![only.ty.decode(json.get())?])
+            let decode = if is_strict { ValueType::decode_whole } else { ValueType::decode };
+            Ok(vec![decode(&only.ty, json.get())?])
         }
         (_, parameters, _) => {
-            decode_fields(parameters, &|index| json.get(index).copied().flatten())
+            let decode = if is_strict { decode_present } else { ValueType::decode };
+            decode_fields(parameters, &|index| json.get(index).copied().flatten(), decode)
         }
     }
+}
+
+/// Decodes an argument that the client could have left out.
+fn decode_present(ty: &ValueType, json: &str) -> Result<AnyValue, String> {
+    if json == "null"
+        && let Some(value) = (ty.some_null)()
+    {
+        return Ok(value);
+    }
+    ty.decode_whole(json)
 }
 
 /// Reads `"name"` or `{"name":content}`. Returns the index of the function.

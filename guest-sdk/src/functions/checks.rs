@@ -1,12 +1,41 @@
-//! Finds what an author forgot to name in `#[module]`. Only the simulator runs these checks.
+//! Finds the mistakes in a module's declarations that the compiler cannot see.
 
-use std::marker::PhantomData;
-
-use crate::error::Error;
-use crate::host::{Entry, Host, KeyRange, Level, Order, Parts};
+use crate::error::{Error, Result};
 use crate::module::Module;
-use crate::session::SessionId;
-use crate::store::check::is_library_key;
+use crate::store::declaration::check_distinct;
+
+/// Runs at each build, installation and deployment.
+pub(crate) fn check_module<M: Module>() -> Result<()> {
+    check_distinct::<M>().map_err(Error::other)?;
+    // This needs much code, so only the simulator and the build for the schema have it.
+    #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
+    if let Some(definition) = M::__DEFINITION.filter(|_| M::__IS_STRICT) {
+        definition.commands.iter().chain(definition.queries).try_for_each(check_nulls)?;
+    }
+    Ok(())
+}
+
+/// Fails if an argument has an `Option<Option<T>>` in which serde would read null as absence.
+#[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
+fn check_nulls(function: &super::Function) -> Result<()> {
+    const OPTION: &str = r#"{"optional":"#;
+    for parameter in function.parameters {
+        let whole = (parameter.ty.describe)();
+        // The library reads the outermost option of a named parameter itself.
+        let inner = whole.strip_prefix(OPTION).filter(|_| function.form == super::Form::Fields);
+        let Some((before, _)) = inner.unwrap_or(&whole).split_once(&OPTION.repeat(2)) else {
+            continue;
+        };
+        let names = before.rsplit_once("[[\"").and_then(|(_, names)| names.split('"').next());
+        let (function, field) = (function.name, names.unwrap_or(parameter.name));
+        return Err(Error::other(format_args!(
+            "`{field}` in the arguments of `{function}` has an Option<Option<..>>, and would read null as absence. \
+             Make it a parameter, or a field with #[serde(default, skip_serializing_if = \"Option::is_none\", \
+             deserialize_with = \"quorate_guest::present\")]"
+        )));
+    }
+    Ok(())
+}
 
 /// Panics if `error` has a name that the schema of `M` would lack.
 pub(crate) fn error_is_listed<M: Module>(error: &Error) {
@@ -14,56 +43,5 @@ pub(crate) fn error_is_listed<M: Module>(error: &Error) {
         let is_listed =
             definition.errors.iter().any(|it| it.code == error.code() && it.name == name);
         assert!(is_listed, "name the type of the error `{name}` in #[module(error = ..)]");
-    }
-}
-
-/// A host that panics at a write to a collection that `M` does not list.
-pub(crate) struct ListedWrites<'a, M>(pub(crate) &'a dyn Host, pub(crate) PhantomData<M>);
-
-impl<M: Module> Host for ListedWrites<'_, M> {
-    fn put(&self, key: &[u8], value: &[u8]) {
-        // A key without a name and a zero byte belongs to no collection.
-        if let Some(end @ 1..) = key.iter().position(|byte| *byte == 0) {
-            let is_listed = is_library_key::<M>(key)
-                || M::COLLECTIONS.iter().any(|it| it.check_entry(key, value).is_some());
-            let name = key[..end].escape_ascii();
-            assert!(is_listed, "add the collection \"{name}\" to #[module(collections(..))]");
-        }
-        self.0.put(key, value);
-    }
-
-    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.0.get(key)
-    }
-
-    fn delete(&self, key: &[u8]) {
-        self.0.delete(key);
-    }
-
-    fn delete_range(&self, range: KeyRange<'_>, limit: u32) -> u32 {
-        self.0.delete_range(range, limit)
-    }
-
-    fn scan(
-        &self,
-        range: KeyRange<'_>,
-        order: Order,
-        parts: Parts,
-        limit: u32,
-        max_bytes: usize,
-    ) -> Vec<Entry> {
-        self.0.scan(range, order, parts, limit, max_bytes)
-    }
-
-    fn session_client(&self, session: SessionId) -> Option<String> {
-        self.0.session_client(session)
-    }
-
-    fn emit(&self, effect: &[u8]) {
-        self.0.emit(effect);
-    }
-
-    fn log(&self, level: Level, text: &str) {
-        self.0.log(level, text);
     }
 }

@@ -11,7 +11,7 @@ pub(crate) fn parts(
     sent: &mut SchemaGenerator,
     received: &mut SchemaGenerator,
 ) -> (Value, Value) {
-    let Definition { commands, queries, errors } = *definition;
+    let Definition { commands, queries, errors, .. } = *definition;
     let (command, query) = (calls(commands, sent), calls(queries, sent));
     let (response, command_results) = results(commands, received);
     let (answer, query_results) = results(queries, received);

@@ -9,7 +9,8 @@ use serde::ser::{Error as _, SerializeMap};
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::codec;
+use super::null::some_null;
+use crate::codec::{self, dropped_fields};
 
 /// A type that can be a parameter, a result, or a field of an error.
 #[diagnostic::on_unimplemented(
@@ -57,9 +58,12 @@ impl Values {
 pub struct ValueType {
     encode: fn(&dyn Any) -> serde_json::Result<Box<RawValue>>,
     decode: fn(&str) -> serde_json::Result<AnyValue>,
-    /// Fails if a module would receive another value. Only clients need it.
-    #[cfg(not(target_arch = "wasm32"))]
-    pub(super) check_argument: fn(&dyn Any) -> crate::Result<()>,
+    /// Returns the number of `Some` in a value.
+    pub(super) count_options: fn(&dyn Any) -> u64,
+    /// Returns `Some(None)` for an `Option<Option<T>>`, and nothing for a type in which null can only mean absence.
+    pub(super) some_null: fn() -> Option<AnyValue>,
+    #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
+    pub(super) describe: fn() -> String,
     #[cfg(feature = "schema")]
     pub(crate) schema: fn(&mut schemars::SchemaGenerator) -> schemars::Schema,
 }
@@ -67,30 +71,33 @@ pub struct ValueType {
 impl ValueType {
     /// Describes the type of a field.
     pub const fn of<T: Payload>() -> Self {
-        Self::with_decoder::<T>(|json| serde_json::from_str::<T>(json).map(erase))
+        Self {
+            decode: |json| serde_json::from_str::<T>(json).map(erase),
+            some_null: || some_null::<T>().map(erase),
+            #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
+            describe: || crate::store::stored_type::describe::<T>(true),
+            ..Self::of_result::<T>()
+        }
     }
 
     /// Describes the type of a result. Only clients decode results, so WebAssembly gets no code for it.
     pub const fn of_result<T: Payload>() -> Self {
-        #[cfg(target_arch = "wasm32")]
-        return Self::with_decoder::<T>(|_| Err(serde_json::Error::custom("not in a module")));
-        #[cfg(not(target_arch = "wasm32"))]
-        Self::of::<T>()
-    }
-
-    const fn with_decoder<T: Payload>(decode: fn(&str) -> serde_json::Result<AnyValue>) -> Self {
         Self {
             encode: |value| {
                 let value = value.downcast_ref::<T>().expect(SAME_TYPE);
                 let json = serde_json::value::to_raw_value(value)?;
-                codec::check_finite(value).map(|()| json)
+                codec::check_finite(value).map(|_| json)
             },
-            decode,
+            #[cfg(target_arch = "wasm32")]
+            decode: |_| Err(serde_json::Error::custom("not in a module")),
             #[cfg(not(target_arch = "wasm32"))]
-            check_argument: |value| {
-                let value = value.downcast_ref::<T>().expect(SAME_TYPE);
-                <codec::Json as codec::Codec<T>>::__encode_call(value).map(drop)
+            decode: |json| serde_json::from_str::<T>(json).map(erase),
+            count_options: |value| {
+                codec::check_finite(value.downcast_ref::<T>().expect(SAME_TYPE)).unwrap_or(0)
             },
+            some_null: || None,
+            #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
+            describe: String::new,
             #[cfg(feature = "schema")]
             schema: schemars::SchemaGenerator::subschema_for::<T>,
         }
@@ -108,6 +115,22 @@ impl ValueType {
             let reason = error.to_string();
             reason.strip_suffix(&position).unwrap_or(&reason).to_owned()
         })
+    }
+
+    /// As [`Self::decode`], but also fails for a field that the type would drop.
+    pub(super) fn decode_whole(&self, json: &str) -> Result<AnyValue, String> {
+        let value = self.decode(json)?;
+        dropped_fields::refuse(json, &|| self.text(&*value), &|json| self.reread(json))?;
+        Ok(value)
+    }
+
+    /// Reads JSON, and writes it again.
+    pub(crate) fn reread(&self, json: &str) -> Option<String> {
+        self.text(&*(self.decode)(json).ok()?)
+    }
+
+    fn text(&self, value: &dyn Any) -> Option<String> {
+        self.encode(value).ok().map(|json| Box::<str>::from(json).into())
     }
 }
 
@@ -135,12 +158,13 @@ impl Field {
 pub(crate) fn decode_fields<'a>(
     fields: &[Field],
     json_of: &dyn Fn(usize) -> Option<&'a RawValue>,
+    decode: fn(&ValueType, &str) -> Result<AnyValue, String>,
 ) -> Result<Vec<AnyValue>, String> {
     let decode = |(index, field): (usize, &Field)| {
         let name = field.name;
         match json_of(index) {
             Some(json) => {
-                field.ty.decode(json.get()).map_err(|why| format!("{why}, in the field `{name}`"))
+                decode(&field.ty, json.get()).map_err(|why| format!("{why}, in the field `{name}`"))
             }
             None => field.when_absent().ok_or_else(|| format!("missing field `{name}`")),
         }
@@ -149,14 +173,22 @@ pub(crate) fn decode_fields<'a>(
 }
 
 /// Fields and their values, which are serialized as an object.
-pub(crate) struct FieldsJson<'a>(pub(crate) &'a [Field], pub(crate) &'a [AnyValue]);
+pub(crate) struct FieldsJson<'a> {
+    pub(crate) fields: &'a [Field],
+    pub(crate) values: &'a [AnyValue],
+    /// True if the reader tells null from absence. A `None` is then left out where null would be a `Some`.
+    pub(crate) is_strict: bool,
+}
 
 impl Serialize for FieldsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut object = serializer.serialize_map(Some(self.0.len()))?;
-        for (field, value) in self.0.iter().zip(self.1) {
+        let mut object = serializer.serialize_map(None)?;
+        for (field, value) in self.fields.iter().zip(self.values) {
             let json = field.ty.encode(&**value).map_err(S::Error::custom)?;
-            object.serialize_entry(field.name, &json)?;
+            let is_none = || json.get() == "null" && (field.ty.count_options)(&**value) == 0;
+            if !(self.is_strict && is_none() && (field.ty.some_null)().is_some()) {
+                object.serialize_entry(field.name, &json)?;
+            }
         }
         object.end()
     }

@@ -1,8 +1,9 @@
 //! The receiver's side: takes each message once, and keeps a refusal until its sender has seen it.
 
 use super::protocol::{Delivered, Delivery, Message, Peer, Receipt, Refusal};
-use super::{MessageHandler, TEXT_BYTES_MAX, dropped_fields, records, returned, shortened};
+use super::{MessageHandler, TEXT_BYTES_MAX, records, returned, shortened};
 use crate::codec::check_numbers;
+use crate::codec::dropped_fields::{self, UnknownNull};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::functions::Values;
@@ -88,8 +89,8 @@ fn admit<'a, M>(
     let body = ty.decode(json).map_err(|why| format!("it is unreadable: {why}"))?;
     let read = ty.encode(&*body).map_err(|why| format!("it is unreadable: {why}"))?;
     check_numbers(json.as_bytes(), &read).map_err(|why| format!("it is unreadable: {why}"))?;
-    let reread = |json: &str| Some(ty.encode(&*ty.decode(json).ok()?).ok()?.get().to_owned());
-    if let Some(field) = dropped_fields::find(json, read.get(), &reread) {
+    let reread = |json: &str| ty.reread(json);
+    if let Some(field) = dropped_fields::find(json, read.get(), &reread, UnknownNull::Ignored) {
         return Err(format!("its handler does not know the field `{field}`"));
     }
     if let Some(path) = handler.message.key {

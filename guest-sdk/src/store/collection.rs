@@ -7,6 +7,7 @@ use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::Store;
 use crate::store::activation::{IndexDescription, PreviousIndexes};
 use crate::store::budget::Budget;
+use crate::store::declaration::Declaration;
 use crate::store::sealed::Sealed;
 use crate::store::stored::Stored;
 use crate::store::typed_jobs::JobsInterface;
@@ -15,9 +16,18 @@ use crate::store::typed_jobs::JobsInterface;
 pub type Collections<M> = &'static [&'static dyn Collection<M>];
 
 /// A collection of a module, such as [`Map`](crate::Map) or [`Jobs`](crate::Jobs).
+#[diagnostic::on_unimplemented(
+    note = "`Jobs<J>` need `#[module(request = Job<J>)]`, and an `Index` belongs in the list of its table"
+)]
 pub trait Collection<M: Module>: Sealed {
     #[doc(hidden)]
     fn name(&self) -> &'static str;
+
+    /// Returns true if `handle` is this collection, or one of its indexes.
+    #[doc(hidden)]
+    fn declares(&self, handle: &Declaration) -> bool {
+        self.declaration() == *handle
+    }
 
     /// Returns the types of the collection, and then those of its indexes or aliases.
     #[doc(hidden)]

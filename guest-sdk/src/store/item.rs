@@ -6,6 +6,7 @@ use crate::codec::{Codec, Json};
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
+use crate::store::declaration::Declaration;
 use crate::store::stored::Stored;
 use crate::store::{Collection, Name, handle};
 
@@ -43,7 +44,7 @@ use crate::store::{Collection, Name, handle};
 /// assert_eq!(sim.call(session, 3), Ok(7));
 /// ```
 pub struct Item<V, C = Json> {
-    name: Name,
+    pub(super) declaration: Declaration,
     types: PhantomData<(V, C)>,
 }
 
@@ -54,12 +55,18 @@ impl<V, C> Item<V, C> {
     /// # Panics
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        Self { name: Name::new(name), types: PhantomData }
+        Self::declared(Declaration::new(name))
+    }
+
+    /// Creates another view of a collection.
+    pub(super) const fn declared(declaration: Declaration) -> Self {
+        Self { declaration, types: PhantomData }
     }
 
     pub(super) fn name(&self) -> Name {
-        self.name
+        self.declaration.name
     }
 }
 
@@ -69,10 +76,10 @@ impl<V, C: Codec<V>> Item<V, C> {
     /// # Errors
     /// [`Error::MALFORMED_STATE`](crate::Error::MALFORMED_STATE).
     pub fn get(&self, cx: &ReadContext<'_>) -> Result<Option<V>> {
-        let Some(bytes) = cx.store().get(&self.name.prefix())? else {
+        let Some(bytes) = cx.store_for(&self.declaration).get(&self.name().prefix())? else {
             return Ok(None);
         };
-        self.name.decode_value::<V, C>(&bytes).map(Some)
+        self.name().decode_value::<V, C>(&bytes).map(Some)
     }
 
     /// Sets the value.
@@ -81,8 +88,9 @@ impl<V, C: Codec<V>> Item<V, C> {
     /// [`Error::NOT_ENCODABLE`](crate::Error::NOT_ENCODABLE),
     /// [`Error::VALUE_TOO_LARGE`](crate::Error::VALUE_TOO_LARGE).
     pub fn set<M: Module>(&self, cx: &mut Context<'_, M>, value: &V) -> Result<()> {
-        let (bytes, _) = self.name.encode_value::<V, C>(value)?;
-        cx.store_mut().put(&self.name.prefix(), &bytes)
+        cx.assert_may_fill(&self.declaration);
+        let (bytes, _) = self.name().encode_value::<V, C>(value)?;
+        cx.store_mut_for(&self.declaration).put(&self.name().prefix(), &bytes)
     }
 
     /// Removes the value, if it is set.
@@ -90,22 +98,22 @@ impl<V, C: Codec<V>> Item<V, C> {
     /// # Errors
     /// None in practice.
     pub fn remove<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<()> {
-        cx.store_mut().delete(&self.name.prefix())
+        cx.store_mut_for(&self.declaration).delete(&self.name().prefix())
     }
 }
 
-handle!(Item<V, C>, |this| this.name.0);
+handle!(Item<V, C>, |this| this.declaration);
 
 impl<V, C: Codec<V>, M: Module> Collection<M> for Item<V, C> {
     fn name(&self) -> &'static str {
-        self.name.0
+        self.name().0
     }
 
     fn stored(&self) -> Vec<Stored> {
-        vec![Stored::new::<(), V, C>(self.name.0, "item")]
+        vec![Stored::new::<(), V, C>(self.name().0, "item")]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        self.name.check_entry::<(), V, C>(key, value)
+        self.name().check_entry::<(), V, C>(key, value)
     }
 }

@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::module::Module;
 use crate::session::{SessionId, Timestamp};
 use crate::store::budget::Budget;
+use crate::store::declaration::Declaration;
 use crate::store::{Item, Job, JobState, JobTotals, Map, Name};
 use crate::work::WORK_ON;
 
@@ -123,14 +124,15 @@ impl Worker {
 
 pub(super) struct JobRecords<J> {
     pub(super) name: Name,
+    pub(super) declaration: Declaration,
     /// All workers of typed jobs have the same capability. Older jobs may name another one.
     is_typed: bool,
     types: PhantomData<J>,
 }
 
 impl<J> JobRecords<J> {
-    pub(super) const fn new(name: &'static str, is_typed: bool) -> Self {
-        Self { name: Name::new(name), is_typed, types: PhantomData }
+    pub(super) const fn new(declaration: Declaration, is_typed: bool) -> Self {
+        Self { name: declaration.name, declaration, is_typed, types: PhantomData }
     }
 
     pub(super) fn typed_capability(&self) -> String {
@@ -151,27 +153,27 @@ impl<J> JobRecords<J> {
     }
 
     fn stored_totals(&self) -> Item<JobTotals, Numbers> {
-        Item::new(self.name.0)
+        Item::declared(self.declaration)
     }
 
     pub(super) fn jobs(&self) -> Map<(u8, u64), Job<J>> {
-        Map::new(self.name.0)
+        Map::declared(self.declaration)
     }
 
     fn waiting(&self) -> Map<((u8, String), u64), (), Raw> {
-        Map::new(self.name.0)
+        Map::declared(self.declaration)
     }
 
     pub(super) fn failed_ids(&self) -> Map<(u8, u64), (), Raw> {
-        Map::new(self.name.0)
+        Map::declared(self.declaration)
     }
 
     fn workers(&self) -> Map<(u8, SessionId), Worker> {
-        Map::new(self.name.0)
+        Map::declared(self.declaration)
     }
 
     fn free(&self) -> Map<FreeKey, (), Raw> {
-        Map::new(self.name.0)
+        Map::declared(self.declaration)
     }
 }
 

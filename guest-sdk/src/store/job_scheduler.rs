@@ -65,12 +65,12 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
 
     fn set_timer(&mut self, id: u64, delay: Duration) {
         let due = self.cx.time().after(delay);
-        self.timers().set(self.cx, &id, due);
+        self.timers().replace(self.cx, &id, due, b"");
     }
 
     /// Timers for leases and pauses.
     pub(super) fn timers(&self) -> Timers<u64> {
-        Timers::new(self.records.name.0)
+        Timers::declared(self.records.declaration)
     }
 
     fn assign_timer_prefix(&self) -> Vec<u8> {

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::{Json, to_json};
+use crate::codec::Json;
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::module::{Module, Timer};
@@ -12,6 +12,7 @@ use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::Map;
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
+use crate::store::declaration::Declaration;
 use crate::store::job_records::{FAILED, JOB, JobRecords, Worker, ids_after};
 use crate::store::job_scheduler::{CAPABILITY_BYTES_MAX, Delivery, JobScheduler};
 use crate::store::migration::each_entry;
@@ -108,8 +109,9 @@ impl<J> Jobs<J> {
     /// # Panics
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        Self { records: JobRecords::new(name, false) }
+        Self { records: JobRecords::new(Declaration::new(name), false) }
     }
 
     /// Returns the number of jobs in each state, and of finished ones.
@@ -146,7 +148,7 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
                 return Ok(());
             }
             let old = name.decode_value::<Job<W>, Json>(value)?;
-            let new = to_json(&Job {
+            let (new, _) = name.encode_value::<_, Json>(&Job {
                 id: old.id,
                 capability: old.capability,
                 payload: convert(old.payload),
@@ -299,7 +301,7 @@ impl<J, M: Module<Request: From<Job<J>>>> Delivery<J, M> for Jobs<J> {
     }
 }
 
-handle!(Jobs<J>, |this| this.records.name.0);
+handle!(Jobs<J>, |this| this.records.declaration);
 
 impl<J, M> Collection<M> for Jobs<J>
 where

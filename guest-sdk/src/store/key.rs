@@ -14,12 +14,25 @@ use crate::store::stored::key_field;
 /// - Byte arrays, session ids and UUIDs are unchanged.
 /// - Strings and byte strings end with `00 01`. Each `00` in them becomes `00 ff`.
 /// - Tuples are the encodings of their fields, one after the other.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be a key",
+    note = "a key is an integer, `bool`, `String`, bytes, a time, a date, a UUID, or a tuple of two or three keys",
+    note = "add `#[derive(Key)]` to a struct of your own",
+    note = "a float or `Decimal` has several spellings of one value: use an integer, such as cents"
+)]
 pub trait EncodeKey {
     /// Appends the encoding to `out`.
     fn encode(&self, out: &mut Vec<u8>);
 }
 
-/// A type that can be the key of a [`Map`](crate::Map) or [`Set`](crate::Set).
+/// A type that can be the key of a [`Map`](crate::Map) or [`Set`](crate::Set). A struct can
+/// [derive](macro@crate::Key) this trait.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be a key",
+    note = "a key is an integer, `bool`, `String`, bytes, a time, a date, a UUID, or a tuple of two or three keys",
+    note = "add `#[derive(Key)]` to a struct of your own",
+    note = "a float or `Decimal` has several spellings of one value: use an integer, such as cents"
+)]
 pub trait Key: EncodeKey + Sized {
     /// Decodes a key from the front of `encoded`, and removes its bytes. Returns `None` if the
     /// bytes are not a key of this type.

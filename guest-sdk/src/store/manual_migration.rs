@@ -195,7 +195,7 @@ impl<V, C: Codec<V>> Item<V, C> {
         cx: &mut Context<'_, M>,
         convert: impl FnOnce(W) -> Result<V>,
     ) -> Result<()> {
-        let old = Item::<W, D>::new(self.name().0);
+        let old = Item::<W, D>::declared(self.declaration);
         match old.get(cx)? {
             Some(value) => self.set(cx, &convert(value)?),
             None => Ok(()),

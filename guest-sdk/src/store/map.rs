@@ -11,6 +11,7 @@ use crate::host::{Order, SCAN_KEYS_MAX};
 use crate::migration::{MigrationProgress, MigrationStep};
 use crate::module::Module;
 use crate::store::cursor::Bounds;
+use crate::store::declaration::Declaration;
 use crate::store::range::{Range, SetRange};
 use crate::store::row_versions::RowVersions;
 use crate::store::stored::Stored;
@@ -62,7 +63,7 @@ use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, handle};
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct Map<K, V, C = Json> {
-    name: Name,
+    pub(super) declaration: Declaration,
     /// Only the map of a table has other versions than the first.
     pub(super) versions: RowVersions,
     types: PhantomData<(K, V, C)>,
@@ -75,12 +76,18 @@ impl<K, V, C> Map<K, V, C> {
     /// # Panics
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        Self { name: Name::new(name), versions: RowVersions::PLAIN, types: PhantomData }
+        Self::declared(Declaration::new(name))
+    }
+
+    /// Creates a view of the entries of another kind of collection.
+    pub(super) const fn declared(declaration: Declaration) -> Self {
+        Self { declaration, versions: RowVersions::PLAIN, types: PhantomData }
     }
 
     pub(super) fn name(&self) -> Name {
-        self.name
+        self.declaration.name
     }
 }
 
@@ -95,14 +102,14 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        let Some(bytes) = cx.store().get(&self.name.key(key))? else {
+        let Some(bytes) = cx.store_for(&self.declaration).get(&self.name().key(key))? else {
             return Ok(None);
         };
         self.decode(&bytes).map(Some)
     }
 
     pub(super) fn decode(&self, stored: &[u8]) -> Result<V> {
-        self.versions.decode::<V, C>(self.name, stored)
+        self.versions.decode::<V, C>(self.name(), stored)
     }
 
     /// Returns true if the map contains `key`.
@@ -114,7 +121,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        Ok(cx.store().get(&self.name.key(key))?.is_some())
+        Ok(cx.store_for(&self.declaration).get(&self.name().key(key))?.is_some())
     }
 
     /// Sets the value of `key`.
@@ -129,10 +136,11 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        let stored = self.name.key(key);
-        self.name.check_new_key::<K>(&stored)?;
-        let (bytes, _) = self.name.encode_value::<V, C>(value)?;
-        cx.store_mut().put(&stored, &bytes)
+        cx.assert_may_fill(&self.declaration);
+        let stored = self.name().key(key);
+        self.name().check_new_key::<K>(&stored)?;
+        let (bytes, _) = self.name().encode_value::<V, C>(value)?;
+        cx.store_mut_for(&self.declaration).put(&stored, &bytes)
     }
 
     /// Changes the value of `key`, and returns the new value.
@@ -150,7 +158,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        let mut value = self.get(cx, key)?.ok_or_else(|| self.name.no_row())?;
+        let mut value = self.get(cx, key)?.ok_or_else(|| self.name().no_row())?;
         change(&mut value);
         self.insert(cx, key, &value).map(|()| value)
     }
@@ -165,12 +173,13 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        cx.store_mut().delete(&self.name.key(key))
+        cx.store_mut_for(&self.declaration).delete(&self.name().key(key))
     }
 
     /// Returns all entries, in order of their keys.
     pub fn iter<'a>(&self, cx: &'a ReadContext<'_>) -> Range<'a, K, V, C> {
-        Range::new(cx.store(), self.name, Bounds::all(self.name)).with_versions(self.versions)
+        Range::new(cx.store_for(&self.declaration), self.name(), Bounds::all(self.name()))
+            .with_versions(self.versions)
     }
 
     /// Returns the entries with keys in `bounds`, in order.
@@ -183,7 +192,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        Range::new(cx.store(), self.name, Bounds::of(self.name, &bounds))
+        Range::new(cx.store_for(&self.declaration), self.name(), Bounds::of(self.name(), &bounds))
             .with_versions(self.versions)
     }
 
@@ -193,8 +202,12 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: HasPrefix<Q>,
         Q: EncodeKey + ?Sized,
     {
-        Range::new(cx.store(), self.name, Bounds::of_prefix(self.name, first))
-            .with_versions(self.versions)
+        Range::new(
+            cx.store_for(&self.declaration),
+            self.name(),
+            Bounds::of_prefix(self.name(), first),
+        )
+        .with_versions(self.versions)
     }
 
     /// Returns the keys in `bounds`, in order, without reading the values.
@@ -207,7 +220,11 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        SetRange::new(cx.store(), self.name, Bounds::of(self.name, &bounds))
+        SetRange::new(
+            cx.store_for(&self.declaration),
+            self.name(),
+            Bounds::of(self.name(), &bounds),
+        )
     }
 
     pub(super) fn keys_of_prefix<'a, Q>(
@@ -219,12 +236,16 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: HasPrefix<Q>,
         Q: EncodeKey + ?Sized,
     {
-        SetRange::new(cx.store(), self.name, Bounds::of_prefix(self.name, first))
+        SetRange::new(
+            cx.store_for(&self.declaration),
+            self.name(),
+            Bounds::of_prefix(self.name(), first),
+        )
     }
 
     pub(super) fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        self.name.strip(key)?;
-        Some(self.name.decode_key::<K>(key).and_then(|_| self.decode(value)).map(drop))
+        self.name().strip(key)?;
+        Some(self.name().decode_key::<K>(key).and_then(|_| self.decode(value)).map(drop))
     }
 
     /// Removes the first `limit` entries with keys in `bounds`, but never more than 10 000. Returns
@@ -243,7 +264,7 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: Borrow<Q>,
         Q: EncodeKey + ?Sized,
     {
-        Bounds::of(self.name, &bounds).delete(&mut cx.store_mut(), limit)
+        Bounds::of(self.name(), &bounds).delete(&mut cx.store_mut_for(&self.declaration), limit)
     }
 
     /// Removes the first `limit` entries whose first key field is `first`, but never more than 10
@@ -257,7 +278,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         K: HasPrefix<Q>,
         Q: EncodeKey + ?Sized,
     {
-        Bounds::of_prefix(self.name, first).delete(&mut cx.store_mut(), limit)
+        Bounds::of_prefix(self.name(), first)
+            .delete(&mut cx.store_mut_for(&self.declaration), limit)
     }
 
     /// Runs one step of a migration of the whole map; see [`Module::migrate_step`].
@@ -279,18 +301,24 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         mut each: impl FnMut(&mut Context<'_, M>, K, V) -> Result<()>,
     ) -> Result<MigrationProgress> {
         let first = match step.cursor {
-            [] => self.name.prefix(),
+            [] => self.name().prefix(),
             last => super::cursor::after(last.to_vec()),
         };
-        let end = super::cursor::past(self.name.prefix());
+        let end = super::cursor::past(self.name().prefix());
         let limit = limit.clamp(1, SCAN_KEYS_MAX);
         let entries = match first < end {
-            true => cx.store().scan(&first, &end, Order::Ascending, limit, STEP_BYTES)?,
+            true => cx.store_for(&self.declaration).scan(
+                &first,
+                &end,
+                Order::Ascending,
+                limit,
+                STEP_BYTES,
+            )?,
             false => Vec::new(),
         };
         let last = entries.last().map(|(key, _)| key.clone());
         for (key, value) in entries {
-            each(cx, self.name.decode_key(&key)?, self.name.decode_value::<V, C>(&value)?)?;
+            each(cx, self.name().decode_key(&key)?, self.name().decode_value::<V, C>(&value)?)?;
         }
         Ok(last.map_or(MigrationProgress::Done, MigrationProgress::More))
     }
@@ -299,18 +327,18 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
 /// Approximate number of bytes that one step of a migration reads.
 const STEP_BYTES: usize = 1 << 20;
 
-handle!(Map<K, V, C>, |this| this.name.0);
+handle!(Map<K, V, C>, |this| this.declaration);
 
 impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Map<K, V, C> {
     fn name(&self) -> &'static str {
-        self.name.0
+        self.name().0
     }
 
     fn stored(&self) -> Vec<Stored> {
-        vec![Stored::new::<K, V, C>(self.name.0, "map")]
+        vec![Stored::new::<K, V, C>(self.name().0, "map")]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        self.name.check_entry::<K, V, C>(key, value)
+        self.name().check_entry::<K, V, C>(key, value)
     }
 }

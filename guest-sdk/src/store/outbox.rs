@@ -9,8 +9,9 @@ use crate::functions::{Payload, ValueType, Values};
 use crate::messages::{MessageType, pairs};
 use crate::module::Module;
 use crate::place::{is_name, key_in};
+use crate::store::declaration::Declaration;
 use crate::store::stored::Stored;
-use crate::store::{Collection, Name, handle};
+use crate::store::{Collection, handle};
 
 /// Maximum length of a message in JSON, in bytes.
 const MESSAGE_BYTES_MAX: usize = 128 << 10;
@@ -47,7 +48,7 @@ type Slot = (u8, u64);
 /// assert_eq!(quorate_sim::Sim::native::<Orders>().buy(250), Ok(()));
 /// ```
 pub struct Outbox<T> {
-    name: Name,
+    declaration: Declaration,
     /// The length of the name of the service.
     slash: usize,
     key: Option<&'static str>,
@@ -62,6 +63,7 @@ impl<T> Outbox<T> {
     /// # Panics
     /// Unless both names consist of `a-z`, `0-9`, `-` and `_`, with at most 64 bytes in all. In a `const`, this is a
     /// compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
         let (bytes, mut slash) = (name.as_bytes(), 0);
         while slash < bytes.len() && bytes[slash] != b'/' {
@@ -72,7 +74,13 @@ impl<T> Outbox<T> {
             _ => false,
         };
         assert!(is_valid, "name the service and the message, like \"billing/charge\"");
-        Self { name: Name::new(name), slash, key: None, capacity: 100_000, message: PhantomData }
+        Self {
+            declaration: Declaration::new(name),
+            slash,
+            key: None,
+            capacity: 100_000,
+            message: PhantomData,
+        }
     }
 
     /// Names the field of the message's JSON that selects the receiving partition: `"account"`, `"order.id"`, or `""`
@@ -102,25 +110,26 @@ impl<T: Payload> Outbox<T> {
     /// If the module has no function with `#[refused]` for this outbox.
     pub fn send<M: Module>(&self, cx: &mut Context<'_, M>, message: &T) -> Result<()> {
         const { assert!(M::__MESSAGING.is_some(), "an `Outbox` needs a function with `#[refused]`") };
-        let name = self.name.0;
+        let name = self.declaration.name.0;
         let outboxes = M::__MESSAGING.map_or(&[][..], |module| module.outboxes);
         let is_listed = outboxes.iter().any(|it| it.message.name == name);
         assert!(is_listed, "the outbox {name:?} needs a function with #[refused]");
-        let (body, _) = self.name.encode_value::<T, Json>(message)?;
+        cx.store_for(&self.declaration);
+        let (body, _) = self.declaration.name.encode_value::<T, Json>(message)?;
         if body.len() > MESSAGE_BYTES_MAX {
             let text =
                 format!("a message of {} bytes, at most {MESSAGE_BYTES_MAX} are sent", body.len());
             return Err(Error::reserved(Error::VALUE_TOO_LARGE, text));
         }
         let key = self.key.map(|path| key_in(&String::from_utf8_lossy(&body), path)).transpose();
-        let key = key.map_err(|error| self.name.unstorable(error))?;
+        let key = key.map_err(|error| self.declaration.name.unstorable(error))?;
         let to = (&name[..self.slash], &name[self.slash + 1..]);
         pairs::send(cx, to, key.as_deref(), &body, self.capacity)
     }
 
     #[doc(hidden)]
     pub const fn __message(&self) -> MessageType {
-        MessageType { name: self.name.0, key: self.key, ty: ValueType::of::<T>() }
+        MessageType { name: self.declaration.name.0, key: self.key, ty: ValueType::of::<T>() }
     }
 
     #[doc(hidden)]
@@ -129,18 +138,18 @@ impl<T: Payload> Outbox<T> {
     }
 }
 
-handle!(Outbox<T>, |this| this.name.0);
+handle!(Outbox<T>, |this| this.declaration);
 
 impl<T: Payload, M: Module> Collection<M> for Outbox<T> {
     fn name(&self) -> &'static str {
-        self.name.0
+        self.declaration.name.0
     }
 
     fn stored(&self) -> Vec<Stored> {
-        vec![Stored::new::<Slot, T, Json>(self.name.0, "outbox")]
+        vec![Stored::new::<Slot, T, Json>(self.declaration.name.0, "outbox")]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        self.name.check_entry::<Slot, T, Json>(key, value)
+        self.declaration.name.check_entry::<Slot, T, Json>(key, value)
     }
 }

@@ -10,6 +10,7 @@ use std::panic::RefUnwindSafe;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::codec::time::as_stored;
 use crate::codec::{Codec, Json, Malformed};
 use crate::error::{Error, Result};
 use crate::store::{Name, check_value, stored_type};
@@ -123,7 +124,7 @@ where
     }
 
     fn rewrite_old(&self, json: &[u8]) -> Option<Vec<u8>> {
-        let old: Old = Json::decode(json).ok()?;
+        let old: Old = as_stored(|| Json::decode(json)).ok()?;
         Json::encode(&old).ok()
     }
 

@@ -60,6 +60,7 @@ impl Sequence {
     /// # Panics
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
         Self { last: Item::new(name) }
     }
@@ -100,7 +101,7 @@ impl Sequence {
     }
 }
 
-handle!(Sequence, |this| this.last.name().0);
+handle!(Sequence, |this| this.last.declaration);
 
 impl<M: Module> Collection<M> for Sequence {
     fn name(&self) -> &'static str {

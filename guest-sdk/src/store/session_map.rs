@@ -12,9 +12,11 @@ use crate::module::Module;
 use crate::session::{SessionEnd, SessionId};
 use crate::store::atomic::Writes;
 use crate::store::budget::Budget;
+use crate::store::declaration::Declaration;
+use crate::store::migration::each_entry;
 use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
 use crate::store::stored::Stored;
-use crate::store::{Collection, Key, Map, Name, Set, handle};
+use crate::store::{Collection, Key, Map, Set, handle};
 
 /// A map whose entries end with the session that owns them, for locks and presence:
 /// `const LOCKS: SessionMap<String, u64> = SessionMap::new("locks")`.
@@ -72,7 +74,7 @@ use crate::store::{Collection, Key, Map, Name, Set, handle};
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct SessionMap<K, V> {
-    name: &'static str,
+    declaration: Declaration,
     types: PhantomData<(K, V)>,
 }
 
@@ -89,17 +91,17 @@ impl<K, V> SessionMap<K, V> {
     /// # Panics
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        Name::new(name);
-        Self { name, types: PhantomData }
+        Self { declaration: Declaration::new(name), types: PhantomData }
     }
 
     const fn entries(&self) -> Map<(bool, K), (SessionId, V)> {
-        Map::new(self.name)
+        Map::declared(self.declaration)
     }
 
     const fn by_session(&self) -> Set<((bool, SessionId), K)> {
-        Set::new(self.name)
+        Set::declared(self.declaration)
     }
 }
 
@@ -125,11 +127,11 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         key: &K,
         value: &V,
     ) -> Result<bool> {
-        check_listed::<M>(self.name);
+        check_listed::<M>(self.declaration.name.0);
         if self.get(cx, key)?.is_some_and(|(owner, _)| owner != session) {
             return Ok(false);
         }
-        let (name, mut writes) = (Name(self.name), Writes::default());
+        let (name, mut writes) = (self.declaration.name, Writes::default());
         writes.put(name.key(&(BY_SESSION, session, key)), Vec::new())?;
         let stored = name.key(&(ENTRY, key));
         name.check_new_key::<(bool, K)>(&stored)?;
@@ -163,13 +165,49 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
             return Ok((false, 0));
         }
         // Older releases listed a key for a session even if its insert failed. The entry has the real owner.
-        let stored = Name(self.name).key(&(ENTRY, key));
+        let stored = self.declaration.name.key(&(ENTRY, key));
         let entry = cx.store().get(&stored)?.unwrap_or_default();
         let is_owner = entry.starts_with(format!("[\"{session}\"").as_bytes());
         if is_owner {
             cx.store_mut().delete(&stored)?;
         }
         Ok((is_owner, entry.len()))
+    }
+
+    /// Converts the values that another version of the module stored as type `W`. Each entry keeps its session.
+    /// [`Map::migrate`] has the rules and an example.
+    ///
+    /// # Errors
+    /// As [`Map::migrate`].
+    pub fn migrate<M: Module, W: Serialize + DeserializeOwned>(
+        &self,
+        cx: &mut Context<'_, M>,
+        mut convert: impl FnMut(W) -> V,
+    ) -> Result<()> {
+        self.try_migrate(cx, |_, _, old| Ok(convert(old)))
+    }
+
+    /// As [`SessionMap::migrate`], but `convert` also gets the key, can read other collections, and can fail.
+    ///
+    /// # Errors
+    /// As [`Map::migrate`]; the first error of `convert`.
+    pub fn try_migrate<M: Module, W: Serialize + DeserializeOwned>(
+        &self,
+        cx: &mut Context<'_, M>,
+        mut convert: impl FnMut(&ReadContext<'_>, K, W) -> Result<V>,
+    ) -> Result<()> {
+        let name = self.declaration.name;
+        let prefix = name.key(&ENTRY);
+        each_entry(cx, name, |cx, stored, value, budget| {
+            if !stored.starts_with(&prefix) {
+                return Ok(());
+            }
+            let (_, key) = name.decode_key::<(bool, K)>(stored)?;
+            let (session, old) = name.decode_value::<(SessionId, W), Json>(value)?;
+            let (new, _) = name.encode_value::<_, Json>(&(session, convert(cx, key, old)?))?;
+            budget.spend(new.len());
+            cx.store_mut().put(stored, &new)
+        })
     }
 
     /// Returns all keys with their session and value, in order.
@@ -192,7 +230,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
     }
 }
 
-handle!(SessionMap<K, V>, |this| this.name);
+handle!(SessionMap<K, V>, |this| this.declaration);
 
 impl<K, V, M> Collection<M> for SessionMap<K, V>
 where
@@ -201,18 +239,18 @@ where
     M: Module,
 {
     fn name(&self) -> &'static str {
-        self.name
+        self.declaration.name.0
     }
 
     fn stored(&self) -> Vec<Stored> {
         vec![
-            Stored::new::<K, (SessionId, V), Json>(self.name, "session-map")
+            Stored::new::<K, (SessionId, V), Json>(self.declaration.name.0, "session-map")
                 .with_rows(ENTRY.into()),
         ]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        if Name(self.name).strip(key)?.first() == Some(&u8::from(BY_SESSION)) {
+        if self.declaration.name.strip(key)?.first() == Some(&u8::from(BY_SESSION)) {
             self.by_session().check_entry(key, value)
         } else {
             self.entries().check_entry(key, value)
@@ -220,7 +258,7 @@ where
     }
 
     fn sessions_prefix(&self) -> Option<Vec<u8>> {
-        Some(Name(self.name).key(&BY_SESSION))
+        Some(self.declaration.name.key(&BY_SESSION))
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {

@@ -4,8 +4,9 @@ use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
 use crate::session::{Capabilities, SessionEnd, SessionId};
+use crate::store::declaration::Declaration;
 use crate::store::stored::Stored;
-use crate::store::{Collection, Map, Name, handle};
+use crate::store::{Collection, Map, handle};
 
 /// The sessions that exist, with their capabilities:
 /// `const SESSIONS: Sessions = Sessions::new("sessions")`.
@@ -54,7 +55,7 @@ use crate::store::{Collection, Map, Name, handle};
 /// assert_eq!(sim.requests(ann), ["hello"]);
 /// ```
 pub struct Sessions {
-    name: &'static str,
+    declaration: Declaration,
 }
 
 /// First field of the keys (session), with all capabilities of the session as value.
@@ -69,17 +70,17 @@ impl Sessions {
     /// # Panics
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        Name::new(name);
-        Self { name }
+        Self { declaration: Declaration::new(name) }
     }
 
     const fn by_session(&self) -> Map<(bool, SessionId), Capabilities> {
-        Map::new(self.name)
+        Map::declared(self.declaration)
     }
 
     const fn by_capability(&self) -> Map<(bool, String, SessionId), String> {
-        Map::new(self.name)
+        Map::declared(self.declaration)
     }
 
     /// Returns the capabilities of a session, or `None` if it has ended.
@@ -106,19 +107,19 @@ impl Sessions {
     }
 }
 
-handle!(Sessions, |this| this.name);
+handle!(Sessions, |this| this.declaration);
 
 impl<M: Module> Collection<M> for Sessions {
     fn name(&self) -> &'static str {
-        self.name
+        self.declaration.name.0
     }
 
     fn stored(&self) -> Vec<Stored> {
-        vec![Stored::of_keys::<()>(self.name, "sessions")]
+        vec![Stored::of_keys::<()>(self.declaration.name.0, "sessions")]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        if Name(self.name).strip(key)?.first() == Some(&u8::from(BY_CAPABILITY)) {
+        if self.declaration.name.strip(key)?.first() == Some(&u8::from(BY_CAPABILITY)) {
             self.by_capability().check_entry(key, value)
         } else {
             self.by_session().check_entry(key, value)
@@ -126,7 +127,7 @@ impl<M: Module> Collection<M> for Sessions {
     }
 
     fn sessions_prefix(&self) -> Option<Vec<u8>> {
-        Some(Name(self.name).key(&BY_SESSION))
+        Some(self.declaration.name.key(&BY_SESSION))
     }
 
     fn begin(

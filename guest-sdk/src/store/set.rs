@@ -7,6 +7,7 @@ use crate::codec::Raw;
 use crate::context::{Context, ReadContext};
 use crate::error::Result;
 use crate::module::Module;
+use crate::store::declaration::Declaration;
 use crate::store::range::SetRange;
 use crate::store::stored::Stored;
 use crate::store::{Collection, EncodeKey, HasPrefix, Key, Map, handle};
@@ -58,8 +59,14 @@ impl<K> Set<K> {
     /// # Panics
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
         Self { map: Map::new(name) }
+    }
+
+    /// As [`Map::declared`].
+    pub(super) const fn declared(declaration: Declaration) -> Self {
+        Self { map: Map::declared(declaration) }
     }
 }
 
@@ -189,7 +196,7 @@ impl<K: Key> Set<K> {
     }
 }
 
-handle!(Set<K>, |this| this.map.name().0);
+handle!(Set<K>, |this| this.map.declaration);
 
 impl<K: Key, M: Module> Collection<M> for Set<K> {
     fn name(&self) -> &'static str {

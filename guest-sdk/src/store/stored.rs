@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::fmt::Debug;
 
+use crate::codec::time::as_stored;
 use crate::codec::{Codec, Raw};
 use crate::module::Module;
 use crate::state_versions::StateVersions;
@@ -33,7 +34,7 @@ pub struct Stored {
 
 impl Stored {
     pub(super) fn new<K: Key, V, C: Codec<V>>(name: &'static str, kind: &'static str) -> Self {
-        let rewrite = |bytes: &[u8]| C::encode(&C::decode(bytes).ok()?).ok();
+        let rewrite = |bytes: &[u8]| C::encode(&as_stored(|| C::decode(bytes)).ok()?).ok();
         let versions = RowVersions::PLAIN;
         Self {
             name,
@@ -48,6 +49,18 @@ impl Stored {
 
     pub(super) fn of_keys<K: Key>(name: &'static str, kind: &'static str) -> Self {
         Self::new::<K, (), Raw>(name, kind)
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        self.name
+    }
+
+    pub(super) fn has_entries(&self) -> bool {
+        self.kind != "timers"
+    }
+
+    pub(super) fn has_timers(&self) -> bool {
+        matches!(self.kind, "timers" | "jobs")
     }
 
     pub(super) fn with_rows(self, first_byte: u8) -> Self {

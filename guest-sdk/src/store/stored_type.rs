@@ -13,6 +13,8 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
+use crate::codec::time::as_stored;
+
 const DEPTH_MAX: usize = 30;
 const PARTS_MAX: u32 = 5000;
 /// Strings that are tried for the values before the wanted one: earlier items of a tuple, and keys of a map.
@@ -32,7 +34,7 @@ pub(crate) fn meaning<T, E>(name: &'static str, result: Result<T, E>) -> Result<
 
 /// Returns the description of `T` in JSON.
 pub(crate) fn describe<T: DeserializeOwned>(is_human_readable: bool) -> String {
-    let run = |probe: Probe<'_>| drop(T::deserialize(probe));
+    let run = |probe: Probe<'_>| drop(as_stored(|| T::deserialize(probe)));
     Tracer { run: &run, is_human_readable, path: Vec::new(), parts: 0 }.describe().1
 }
 

@@ -13,6 +13,7 @@ use crate::module::Module;
 use crate::store::atomic::{Writes, atomically};
 use crate::store::cursor::Bounds;
 use crate::store::row_versions::RowVersions;
+use crate::store::sealed::Sealed as _;
 use crate::store::table_index::assert_readable;
 use crate::store::{
     AnyUpgrade, EncodeKey, HasPrefix, Index, Key, Map, Name, Range, Rows, Sequence, TableIndex,
@@ -81,6 +82,7 @@ impl<K, V, C> Table<K, V, C> {
     /// # Panics
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
+    #[track_caller]
     pub const fn new(
         name: &'static str,
         indexes: &'static [&'static dyn TableIndex<K, V>],
@@ -146,6 +148,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     /// [`Error::NOT_UNIQUE`] if another entry has the same field in a unique index. Also the errors of
     /// [`Map::insert`]. The table is then unchanged.
     pub fn insert<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, value: &V) -> Result<()> {
+        cx.assert_may_fill(&self.entries.declaration);
         self.replace(cx, key, Some(value))
     }
 
@@ -316,12 +319,13 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         bounds: Bounds,
     ) -> Rows<'a, K, V, C> {
         let (table, name) = (self.entries.name(), index.name());
+        cx.store_for(&index.declaration());
         let listed = self.indexes.iter().find(|listed| listed.name() == name);
         let Some(listed) = listed else {
             panic!("the table {:?} lacks the index {name:?}", table.0)
         };
         assert_readable(*listed);
-        Rows::new::<I>(cx.store(), &self.entries, Name(name), bounds)
+        Rows::new::<I>(cx.store_for(&self.entries.declaration), &self.entries, Name(name), bounds)
     }
 
     /// Converts the values that another version of the module stored as type `W`, and rebuilds the
@@ -380,4 +384,4 @@ impl<V, C: Codec<V>> Table<u64, V, C> {
     }
 }
 
-handle!(Table<K, V, C>, |this| this.entries.name().0, |this| this.entries.versions);
+handle!(Table<K, V, C>, |this| this.entries.declaration, |this| this.entries.versions);

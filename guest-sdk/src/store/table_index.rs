@@ -12,7 +12,8 @@ use crate::module::Module;
 use crate::store::cursor::{Bounds, Cursor, past};
 use crate::store::page::Filter;
 use crate::store::row_versions::RowVersions;
-use crate::store::{Key, Map, Name, Page, Set, SetRange, Store, duplicates, handle, sealed};
+use crate::store::sealed::Sealed;
+use crate::store::{Key, Map, Name, Page, Set, SetRange, Store, duplicates, handle};
 
 /// Finds the entries of a [`Table`](crate::Table) by a field of their values.
 ///
@@ -26,7 +27,7 @@ pub struct Index<I, K, V> {
 }
 
 /// An [`Index`] with any type of field.
-pub trait TableIndex<K, V>: sealed::Sealed {
+pub trait TableIndex<K, V>: Sealed {
     #[doc(hidden)]
     fn name(&self) -> &'static str;
 
@@ -120,6 +121,7 @@ impl<I, K, V> Index<I, K, V> {
     ///
     /// # Panics
     /// As [`Table::new`](crate::Table::new).
+    #[track_caller]
     pub const fn new(name: &'static str, field: fn(&V) -> Option<I>) -> Self {
         Self { name, is_unique: false, is_staged: false, field, entries: Set::new(name) }
     }
@@ -128,6 +130,7 @@ impl<I, K, V> Index<I, K, V> {
     ///
     /// # Panics
     /// As [`Table::new`](crate::Table::new).
+    #[track_caller]
     pub const fn unique(name: &'static str, field: fn(&V) -> Option<I>) -> Self {
         Self { name, is_unique: true, is_staged: false, field, entries: Set::new(name) }
     }
@@ -169,7 +172,7 @@ impl<I: Key, K: Key, V> Index<I, K, V> {
     ) -> SetRange<'a, (I, K)> {
         assert_readable(self);
         let name = Name(self.name);
-        SetRange::new(cx.store(), name, Bounds::of_prefixes(name, &bounds))
+        SetRange::new(cx.store_for(&self.declaration()), name, Bounds::of_prefixes(name, &bounds))
     }
 }
 
@@ -178,7 +181,7 @@ pub(super) fn assert_readable<K, V>(index: &dyn TableIndex<K, V>) {
     assert!(!index.is_staged(), "the index {name:?} is staged: remove `.staged()` to read it");
 }
 
-handle!(Index<I, K, V>, |this| this.name);
+handle!(Index<I, K, V>, |this| this.entries.declaration());
 
 impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     fn name(&self) -> &'static str {

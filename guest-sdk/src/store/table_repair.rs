@@ -12,6 +12,7 @@ use crate::module::{Module, Timer};
 use crate::store::activation::{IndexDescription, PreviousIndexes, unfinished};
 use crate::store::budget::{Budget, visit};
 use crate::store::cursor::{Bounds, Cursor};
+use crate::store::declaration::Declaration;
 use crate::store::migration::each_entry;
 use crate::store::stored::Stored;
 use crate::store::table_background::BACKGROUND_TIMER;
@@ -67,7 +68,6 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         if !self.has_readable_indexes() {
             return Ok(None);
         }
-        self.check_names::<M>()?;
         let table = self.entries.name();
         // Stale entries go first, because they would make a field look taken.
         let first = self.names().position(|name| name.strip(from).is_some()).unwrap_or(0);
@@ -208,23 +208,6 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         cx.set_timer([REPAIR_TIMER, self.entries.name().0.as_bytes()].concat(), due, from);
     }
 
-    /// Fails if an index shares its name, because a repair would then delete the data of the other
-    /// collection.
-    fn check_names<M: Module>(&self) -> Result<()> {
-        let table = self.entries.name().0;
-        for (position, index) in self.indexes.iter().enumerate() {
-            let name = index.name();
-            let mut others = M::COLLECTIONS.iter().filter(|other| other.name() != table);
-            if name == table
-                || self.indexes[..position].iter().any(|other| other.name() == name)
-                || others.any(|other| other.name() == name || other.has_index(name))
-            {
-                return Err(name_is_taken(name));
-            }
-        }
-        Ok(())
-    }
-
     /// Returns the entries that the indexes must have for a stored row.
     ///
     /// A row that cannot be decoded has none, and the check of the data reports it. An error here would
@@ -264,6 +247,11 @@ fn name_is_taken(index: &str) -> Error {
 impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
     fn name(&self) -> &'static str {
         self.entries.name().0
+    }
+
+    fn declares(&self, handle: &Declaration) -> bool {
+        self.entries.declaration == *handle
+            || self.indexes.iter().any(|index| index.declaration() == *handle)
     }
 
     fn stored(&self) -> Vec<Stored> {
@@ -340,7 +328,6 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         budget: &mut Budget,
     ) -> Result<Option<Vec<u8>>> {
         if from.is_empty() {
-            self.check_names::<M>()?;
             self.check_row_versions(cx.store())?;
             self.check_staging(cx.store(), previous)?;
             if self.was_kept(previous)

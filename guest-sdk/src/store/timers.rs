@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::module::{Module, Timer};
 use crate::session::Timestamp;
+use crate::store::declaration::Declaration;
 use crate::store::stored::Stored;
 use crate::store::{Collection, EncodeKey, Key, Name, handle};
 
@@ -70,7 +71,7 @@ use crate::store::{Collection, EncodeKey, Key, Name, handle};
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct Timers<K> {
-    name: Name,
+    declaration: Declaration,
     alias: Option<Name>,
     types: PhantomData<K>,
 }
@@ -81,8 +82,19 @@ impl<K> Timers<K> {
     /// # Panics
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        Self { name: Name::new(name), alias: None, types: PhantomData }
+        Self::declared(Declaration::new(name))
+    }
+
+    /// Creates the timers of a collection.
+    pub(super) const fn declared(declaration: Declaration) -> Self {
+        Self { declaration, alias: None, types: PhantomData }
+    }
+
+    #[doc(hidden)]
+    pub const fn __declaration(&self) -> Declaration {
+        self.declaration
     }
 
     /// Renames the timers: those that another version has set under `old_name` fire as these, and can be
@@ -96,7 +108,7 @@ impl<K> Timers<K> {
     }
 
     fn names(&self) -> impl Iterator<Item = Name> {
-        [self.name].into_iter().chain(self.alias)
+        [self.declaration.name].into_iter().chain(self.alias)
     }
 }
 
@@ -105,10 +117,20 @@ impl<K: Key> Timers<K> {
     ///
     /// The operation traps if the name and the encoded key have more than 255 bytes together.
     pub fn set<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, due: Timestamp) {
-        self.set_with(cx, key, due, b"");
+        self.assert_handled(cx);
+        self.replace(cx, key, due, b"");
     }
 
-    fn set_with<M: Module>(
+    fn assert_handled<M: Module>(&self, cx: &Context<'_, M>) {
+        let is_handled = M::__DEFINITION.is_some_and(|all| all.timers.contains(&self.declaration));
+        let name = self.declaration.name.0;
+        assert!(
+            is_handled || !cx.needs_listed(),
+            "the timers {name:?} need a function with #[timer(..)]"
+        );
+    }
+
+    pub(super) fn replace<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
         key: &K,
@@ -118,7 +140,7 @@ impl<K: Key> Timers<K> {
         if let Some(alias) = self.alias {
             cx.cancel_timer(alias.key(key));
         }
-        cx.set_timer(self.name.key(key), due, payload);
+        cx.set_timer(self.declaration.name.key(key), due, payload);
     }
 
     /// Sets a timer that fires after `interval`, and again after each `interval`. Replaces the timer
@@ -128,7 +150,8 @@ impl<K: Key> Timers<K> {
     pub fn repeat<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, interval: Duration) {
         let micros = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX).max(1);
         let due = cx.time().after(interval);
-        self.set_with(cx, key, due, &micros.to_be_bytes());
+        self.assert_handled(cx);
+        self.replace(cx, key, due, &micros.to_be_bytes());
     }
 
     /// Cancels the timer with this key, if it is set.
@@ -152,18 +175,21 @@ impl<K: Key> Timers<K> {
         let key = name.decode_key(timer.key)?;
         if !timer.payload.is_empty() {
             let interval = timer.payload.try_into().map(u64::from_be_bytes).map_err(|_| {
-                Error::malformed_state(self.name.0, &Malformed::new("a timer of another kind"))
+                Error::malformed_state(
+                    self.declaration.name.0,
+                    &Malformed::new("a timer of another kind"),
+                )
             })?;
             let missed =
                 cx.time().as_micros().saturating_sub(timer.due.as_micros()) / interval.max(1);
             let pause = Duration::from_micros(interval.saturating_mul(missed + 1));
-            cx.set_timer(self.name.key(&key), timer.due.after(pause), timer.payload);
+            cx.set_timer(self.declaration.name.key(&key), timer.due.after(pause), timer.payload);
         }
         Ok(Some(key))
     }
 }
 
-handle!(Timers<K>, |this| this.name.0);
+handle!(Timers<K>, |this| this.declaration);
 
 /// Lets a deployment compare the timers. `#[module]` lists those of its `#[timer]` functions by itself.
 impl<K: Key, M: Module> Collection<M> for Timers<K> {

@@ -7,9 +7,10 @@ use crate::error::Result;
 use crate::module::Module;
 use crate::session::{SessionEnd, SessionId};
 use crate::store::cursor::Bounds;
+use crate::store::declaration::Declaration;
 use crate::store::session_hooks::{REMOVED_AT_ONCE, check_listed};
 use crate::store::stored::Stored;
-use crate::store::{Collection, Key, Name, Set, SetRange, handle};
+use crate::store::{Collection, Key, Set, SetRange, handle};
 
 /// Subscriptions of sessions to topics: `const PRICES: Topics<String> = Topics::new("prices")`.
 ///
@@ -62,7 +63,7 @@ use crate::store::{Collection, Key, Name, Set, SetRange, handle};
 /// # Ok::<(), quorate_sim::Failure>(())
 /// ```
 pub struct Topics<T> {
-    name: &'static str,
+    declaration: Declaration,
     types: PhantomData<T>,
 }
 
@@ -78,17 +79,17 @@ impl<T> Topics<T> {
     /// # Panics
     /// If the name is empty, is longer than 64 bytes, or contains a zero byte. In a `const`, this
     /// is a compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        Name::new(name);
-        Self { name, types: PhantomData }
+        Self { declaration: Declaration::new(name), types: PhantomData }
     }
 
     const fn by_topic(&self) -> Set<((bool, T), SessionId)> {
-        Set::new(self.name)
+        Set::declared(self.declaration)
     }
 
     const fn by_session(&self) -> Set<((bool, SessionId), T)> {
-        Set::new(self.name)
+        Set::declared(self.declaration)
     }
 }
 
@@ -103,7 +104,7 @@ impl<T: Key + Clone> Topics<T> {
         session: SessionId,
         topic: &T,
     ) -> Result<bool> {
-        check_listed::<M>(self.name);
+        check_listed::<M>(self.declaration.name.0);
         // Both keys have the same length, so the second write cannot fail.
         self.by_topic().insert(cx, &((BY_TOPIC, topic.clone()), session))?;
         self.by_session().insert(cx, &((BY_SESSION, session), topic.clone()))
@@ -145,9 +146,10 @@ impl<T: Key + Clone> Topics<T> {
         topic: &T,
     ) -> impl Iterator<Item = Result<SessionId>> + use<'a, T> {
         // Without a copy of the topic, because a module may publish at every command.
-        let name = Name(self.name);
+        let name = self.declaration.name;
         let bounds = Bounds::of_prefix(name, &(BY_TOPIC, topic));
-        let subscriptions = SetRange::<((bool, T), SessionId)>::new(cx.store(), name, bounds);
+        let subscriptions =
+            SetRange::<((bool, T), SessionId)>::new(cx.store_for(&self.declaration), name, bounds);
         subscriptions.map(|subscription| subscription.map(|(_, session)| session))
     }
 
@@ -162,19 +164,22 @@ impl<T: Key + Clone> Topics<T> {
     }
 }
 
-handle!(Topics<T>, |this| this.name);
+handle!(Topics<T>, |this| this.declaration);
 
 impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
     fn name(&self) -> &'static str {
-        self.name
+        self.declaration.name.0
     }
 
     fn stored(&self) -> Vec<Stored> {
-        vec![Stored::of_keys::<(T, SessionId)>(self.name, "topics").with_rows(BY_TOPIC.into())]
+        vec![
+            Stored::of_keys::<(T, SessionId)>(self.declaration.name.0, "topics")
+                .with_rows(BY_TOPIC.into()),
+        ]
     }
 
     fn check_entry(&self, key: &[u8], value: &[u8]) -> Option<Result<()>> {
-        if Name(self.name).strip(key)?.first() == Some(&u8::from(BY_SESSION)) {
+        if self.declaration.name.strip(key)?.first() == Some(&u8::from(BY_SESSION)) {
             self.by_session().check_entry(key, value)
         } else {
             self.by_topic().check_entry(key, value)
@@ -182,7 +187,7 @@ impl<T: Key + Clone, M: Module> Collection<M> for Topics<T> {
     }
 
     fn sessions_prefix(&self) -> Option<Vec<u8>> {
-        Some(Name(self.name).key(&BY_SESSION))
+        Some(self.declaration.name.key(&BY_SESSION))
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, _: SessionEnd) -> Result<bool> {

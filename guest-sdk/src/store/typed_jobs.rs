@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::codec::{Raw, check_numbers, from_json, to_json};
+use crate::codec::{Malformed, Raw, check_fields, check_numbers, from_json, to_json};
 use crate::context::{Context, ReadContext};
 use crate::error::{Error, Result};
 use crate::functions::Payload;
@@ -20,6 +20,7 @@ use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
+use crate::store::declaration::Declaration;
 use crate::store::job_records::{JOB, JobRecords, KEY, RESULT, Worker};
 use crate::store::job_scheduler::{Delivery, JobScheduler};
 use crate::store::session_hooks::check_listed;
@@ -98,13 +99,14 @@ impl<J, R> TypedJobs<J, R> {
     ///
     /// # Panics
     /// Unless the name has 1 to 64 of `a-z`, `0-9` and `-`. In a `const`, this is a compile-time error.
+    #[track_caller]
     pub const fn new(name: &'static str) -> Self {
         let mut rest = name.as_bytes();
         while let [b'a'..=b'z' | b'0'..=b'9' | b'-', tail @ ..] = rest {
             rest = tail;
         }
         assert!(rest.is_empty(), "name the jobs like \"welcome-mails\"");
-        let jobs = Jobs { records: JobRecords::new(name, true) };
+        let jobs = Jobs { records: JobRecords::new(Declaration::new(name), true) };
         Self { jobs, worker: None, attempts: 10, lease_seconds: 60, result: PhantomData }
     }
 
@@ -148,11 +150,11 @@ impl<J, R> TypedJobs<J, R> {
     }
 
     fn keys(&self) -> Map<(u8, u64), String, Raw> {
-        Map::new(self.own_name())
+        Map::declared(self.jobs.records.declaration)
     }
 
     fn results(&self) -> Map<(u8, u64), R> {
-        Map::new(self.own_name())
+        Map::declared(self.jobs.records.declaration)
     }
 
     /// A job from a version with its own reports has no key at first.
@@ -274,8 +276,7 @@ impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
                 // A program or a webhook may answer although the module wants no result.
                 let result = result.filter(|_| TypeId::of::<R>() != TypeId::of::<()>());
                 let json = result.as_deref().map_or("null", RawValue::get).as_bytes();
-                let result = from_json::<R>(json)
-                    .and_then(|result| check_numbers(json, &result).map(|()| result))
+                let result = read_result::<M, R>(json)
                     .map_err(|malformed| Error::malformed_payload("result", &malformed))?;
                 if !later {
                     return self.complete(cx, job, result);
@@ -311,7 +312,16 @@ impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
     }
 }
 
-handle!(TypedJobs<J, R>, |this| this.own_name());
+fn read_result<M: Module, R: Payload>(json: &[u8]) -> Result<R, Malformed> {
+    let result = from_json(json)?;
+    check_numbers(json, &result)?;
+    if M::__IS_STRICT {
+        check_fields(json, &result)?;
+    }
+    Ok(result)
+}
+
+handle!(TypedJobs<J, R>, |this| this.jobs.records.declaration);
 
 impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
     fn name(&self) -> &'static str {

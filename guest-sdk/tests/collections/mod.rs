@@ -2,6 +2,7 @@
 
 mod conversions;
 mod data_check;
+mod declarations;
 mod exact_values;
 mod handled_errors;
 mod lost_data;

@@ -5,7 +5,7 @@ mod cron;
 
 use std::time::Duration;
 
-use quorate_guest::__private::Cron;
+use quorate_guest::__private::{Cron, TimeZone};
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
 
@@ -23,11 +23,12 @@ struct Cases {
 fn expressions_have_the_times_and_errors_of_the_shared_list() {
     let cases: Cases =
         serde_json::from_str(include_str!("../../../guest-js/tests/cron.json")).unwrap();
-    let minute = |time: &String| {
-        format!("{time}:00Z").parse::<DateTime<Utc>>().unwrap().timestamp() as u64 / 60
-    };
+    let minute =
+        |time: &String| format!("{time}:00Z").parse::<DateTime<Utc>>().unwrap().timestamp() / 60;
     for case in cases.times {
-        let cron = Cron(cron::parse(&case[0]).unwrap());
+        let cron::Expression { fields, offset, yearly, dated } = cron::parse(&case[0]).unwrap();
+        let zone = TimeZone { offset, yearly: yearly.leak(), dated: dated.leak() };
+        let cron = Cron { fields, zone };
         for pair in case[1..].windows(2) {
             assert_eq!(cron.next_minute(minute(&pair[0])), minute(&pair[1]), "{case:?}");
         }
@@ -58,7 +59,7 @@ macro_rules! version {
 }
 
 version!(AtEight, "0 8 * * *", fails: false);
-version!(AtTen, "0 10 * * *", fails: false);
+version!(AtTen, "CRON_TZ=America/New_York 0 5 * * *", fails: false);
 version!(Failing, "0 8 * * *", fails: true);
 
 struct Without;
@@ -96,4 +97,11 @@ fn missed_times_run_once_and_survive_a_deployment() {
     sim.advance(hours(24));
     let mut sim = sim.upgrade_to::<Without>(b"").unwrap();
     assert_eq!(sim.runs().unwrap().unwrap(), [(8, 33), (56, 56)]);
+}
+
+#[test]
+fn both_libraries_have_the_same_time_zones() {
+    let zones = |table: &'static str| table.lines().filter(|line| line.contains('|'));
+    let in_typescript = zones(include_str!("../../../guest-js/sdk/store/time-zone-table.ts"));
+    assert!(zones(include_str!("../../macros/src/time_zones.txt")).eq(in_typescript));
 }

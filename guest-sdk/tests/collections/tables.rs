@@ -196,7 +196,7 @@ fn rows_that_do_not_fit_into_an_index_refuse_the_upgrade() {
 #[test]
 fn index_with_the_name_of_another_collection_refuses_the_upgrade() {
     let why = refusal::<_, NameOfSet>(Sim::native::<Plain>());
-    assert!(why.contains("the index notes has the name of another collection"), "{why}");
+    assert!(why.contains("two collections or indexes have the name `notes`"), "{why}");
 }
 
 /// The store of a node that cannot prepare data.

@@ -61,6 +61,7 @@ fn keys_and_values_have_the_bytes_of_the_shared_list() {
             "u64" | "uint" => case.key::<u64>(),
             "i64" | "int" => case.key::<i64>(),
             "timestamp" => case.key::<Timestamp>(),
+            "date" => case.key::<quorate_guest::chrono::NaiveDate>(),
             "uuid" => case.key::<Uuid>(),
             "bytes" => case.key::<Bytes>(),
             "tuple" => case.key::<((u8, String), i32, bool)>(),

@@ -1,5 +1,6 @@
 //! Modules that `#[module]` defines.
 
+mod arguments;
 mod types;
 mod users;
 
@@ -9,7 +10,6 @@ use quorate_guest::prelude::*;
 use quorate_sim::{Failure, PayloadKind, Sim};
 
 const NOTES: Item<Vec<String>> = Item::new("notes");
-const UNLISTED: Map<u8, u8> = Map::new("unlisted");
 const ALARMS: Timers<String> = Timers::new("alarms");
 const TICK: Timers<()> = Timers::new("tick");
 const WITHOUT_FUNCTION: Timers<()> = Timers::new("without-function");
@@ -66,8 +66,8 @@ impl Shop {
     }
 
     #[command]
-    fn forget(cx: &mut Context<Self>, collection: bool) -> Result<()> {
-        if collection { UNLISTED.insert(cx, &1, &1) } else { Err(UnlistedError::Other.into()) }
+    fn forget(_: &mut Context<Self>) -> Result<()> {
+        Err(UnlistedError::Other.into())
     }
 
     #[query]
@@ -250,11 +250,8 @@ fn migrations_run_in_steps_and_back() -> Result<(), Failure> {
 }
 
 #[test]
-fn simulator_finds_what_the_module_does_not_list() {
-    let mut sim = Sim::native::<Shop>();
-    let failure = sim.forget(true).unwrap_err().to_string();
-    assert!(failure.contains(r#"add the collection "unlisted" to #[module("#), "{failure}");
-    let failure = sim.forget(false).unwrap_err().to_string();
+fn error_that_the_module_does_not_list_is_a_trap() {
+    let failure = Sim::native::<Shop>().forget().unwrap_err().to_string();
     assert!(failure.contains("the error `other` in #[module(error"), "{failure}");
 }
 

@@ -1,0 +1,68 @@
+// Calendar dates, and times as text. The library for Rust has the same rules and messages.
+
+import { host } from "../runtime.ts";
+import { BAD, type Bad, mismatch, wrongType } from "./mismatch.ts";
+import { Kind } from "./shape.ts";
+import { keyType } from "./type.ts";
+
+export const A_TIME = "a time such as 2020-01-02T03:04:05Z, or microseconds since 1970";
+
+const DAY_MILLIS = 86_400_000;
+/** A key counts the days from the year 1, as chrono does. */
+const DAYS_BEFORE_1970 = 719_163;
+const DATE = /^\d{4}-\d\d-\d\d$/;
+const TIME = /^(.{10})[Tt ]([01]\d|2[0-3]):([0-5]\d):([0-5]\d)(?:\.(\d+))?(.*)$/;
+const OFFSET = /^(?:[Zz]|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)$/;
+
+function dateOf(days: number): string {
+  const time = new Date(days * DAY_MILLIS);
+  return Number.isNaN(time.getTime()) ? "" : time.toISOString().slice(0, 10);
+}
+
+/** Returns the days since 1970, if there is such a date. */
+function daysOf(text: unknown): number | undefined {
+  if (typeof text !== "string" || !DATE.test(text)) return undefined;
+  const days = Date.parse(`${text}T00:00:00Z`) / DAY_MILLIS;
+  return dateOf(days) === text ? days : undefined;
+}
+
+/**
+ * Returns the microseconds since 1970 for a time of RFC 3339. Also takes the spellings of SQL: a space before the
+ * hour, and offsets such as `+01` and `+0100`.
+ */
+export function parseTime(text: string): bigint | Bad {
+  const [, day, hour, minute, second, fraction = "", rest = ""] = TIME.exec(text) ?? [];
+  const days = daysOf(day);
+  if (days === undefined) return mismatch(A_TIME, text);
+  if (/[1-9]/.test(fraction.slice(6))) return mismatch("a time with at most six digits of a second", text);
+  if (rest === "") return mismatch("a time that ends with its offset, such as Z or +01:00", text);
+  const offset = OFFSET.exec(rest);
+  if (!offset) return mismatch(A_TIME, text);
+  const [, sign, offsetHours = 0, offsetMinutes = 0] = offset;
+  const shift = (sign === "-" ? -1 : 1) * (60 * Number(offsetHours) + Number(offsetMinutes));
+  const seconds = 60 * (1440 * days + 60 * Number(hour) + Number(minute) - shift) + Number(second);
+  if (seconds < 0) return mismatch("a time in 1970 or later", text);
+  return BigInt(seconds) * 1_000_000n + BigInt(fraction.padEnd(6, "0").slice(0, 6));
+}
+
+const checkDate = (value: unknown) =>
+  daysOf(value) === undefined ? mismatch('a date such as "1957-03-09"', value) : (value as string);
+
+export const date = keyType<string>({
+  read: checkDate,
+  write: checkDate,
+  schema: () => ({ type: "string", format: "date" }),
+  shape: [Kind.date],
+  key: {
+    encode(value) {
+      if (checkDate(value) === BAD) throw wrongType("the key");
+      return host.toIntegerKey((daysOf(value) as number) + DAYS_BEFORE_1970, 4, true);
+    },
+    decode(reader) {
+      reader.at += 4;
+      if (reader.at > reader.bytes.length) return BAD;
+      const days = Number(host.fromIntegerKey(reader.bytes, reader.at - 4, 4, true));
+      return checkDate(dateOf(days - DAYS_BEFORE_1970));
+    },
+  },
+});

@@ -1,0 +1,41 @@
+//! `#[derive(Key)]`.
+
+use proc_macro2::TokenStream;
+use quote::{quote, quote_spanned};
+use syn::spanned::Spanned;
+use syn::{Data, DeriveInput, Error, Result};
+
+pub(crate) fn derive(input: &DeriveInput) -> Result<TokenStream> {
+    let ident = &input.ident;
+    let fields = match &input.data {
+        Data::Struct(data) if input.generics.params.is_empty() => &data.fields,
+        Data::Struct(_) => return Err(Error::new_spanned(ident, "a key cannot be generic")),
+        _ => {
+            let text = "only a struct can derive `Key`; give each variant a string or a number, and use that";
+            return Err(Error::new_spanned(ident, text));
+        }
+    };
+    let mut encode = Vec::new();
+    let mut decode = Vec::new();
+    for (member, field) in fields.members().zip(fields) {
+        let ty = &field.ty;
+        encode.push(quote_spanned!(ty.span()=> <#ty as ::quorate_guest::EncodeKey>::encode));
+        decode.push(quote_spanned!(ty.span()=> #member: <#ty as ::quorate_guest::Key>::decode));
+    }
+    let members = fields.members();
+    Ok(quote! {
+        #[automatically_derived]
+        impl ::quorate_guest::EncodeKey for #ident {
+            fn encode(&self, __out: &mut ::std::vec::Vec<u8>) {
+                #(#encode(&self.#members, __out);)*
+            }
+        }
+
+        #[automatically_derived]
+        impl ::quorate_guest::Key for #ident {
+            fn decode(__encoded: &mut &[u8]) -> ::core::option::Option<Self> {
+                ::core::option::Option::Some(Self { #(#decode(__encoded)?),* })
+            }
+        }
+    })
+}

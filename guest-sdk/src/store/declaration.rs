@@ -1,0 +1,91 @@
+//! Checks the lists of collections and indexes, which authors keep by hand.
+
+use std::panic::Location;
+
+use crate::module::Module;
+use crate::store::Name;
+use crate::store::stored::Stored;
+
+/// The name of a handle, and its place in the source. The place tells a listed handle from a copy of its line.
+#[derive(Debug, Clone, Copy)]
+pub struct Declaration {
+    pub(super) name: Name,
+    /// A hash of the name and the place.
+    id: u64,
+}
+
+impl Declaration {
+    /// Each function between the author's code and this one needs `#[track_caller]`.
+    #[track_caller]
+    pub(super) const fn new(name: &'static str) -> Self {
+        let place = Location::caller();
+        let position = (place.line() as u64) << 32 | place.column() as u64;
+        Self { name: Name::new(name), id: hash(hash(position, place.file()), name) }
+    }
+}
+
+impl PartialEq for Declaration {
+    fn eq(&self, other: &Self) -> bool {
+        self.id == other.id
+    }
+}
+
+/// FNV-1a.
+const fn hash(start: u64, text: &str) -> u64 {
+    let mut hash = start.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let mut rest = text.as_bytes();
+    while let [first, tail @ ..] = rest {
+        hash = (hash ^ *first as u64).wrapping_mul(0x0100_0000_01b3);
+        rest = tail;
+    }
+    hash
+}
+
+/// Panics if `M` lacks a handle that it uses. A deployment would not check its data.
+pub(crate) fn assert_listed<M: Module>(handle: &Declaration) {
+    // A module may still read or clear a collection that it has given up.
+    if !M::COLLECTIONS.iter().any(|collection| collection.declares(handle))
+        && !M::DROPPED.contains(&handle.name.0)
+    {
+        refuse_unlisted::<M>(handle.name.0);
+    }
+}
+
+/// As [`assert_listed`], but another handle may have the name.
+pub(crate) fn assert_name_listed<M: Module>(handle: &Declaration) {
+    if !M::COLLECTIONS.iter().any(|collection| collection.name() == handle.name.0) {
+        refuse_unlisted::<M>(handle.name.0);
+    }
+}
+
+#[cold]
+fn refuse_unlisted<M: Module>(name: &str) {
+    let is_taken = M::COLLECTIONS.iter().any(|other| other.name() == name || other.has_index(name));
+    assert!(!is_taken, "two collections or indexes have the name `{name}`");
+    panic!("add the collection {name:?} to #[module(collections(..))], or the index to its table");
+}
+
+/// Fails if two handles of `M` would share their entries or their timers.
+pub(crate) fn check_distinct<M: Module>() -> Result<(), String> {
+    let mut handles = Vec::new();
+    let mut all: Vec<Stored> = Vec::new();
+    for collection in M::COLLECTIONS {
+        // A list may name a constant twice.
+        if !handles.contains(&collection.declaration()) {
+            handles.push(collection.declaration());
+            all.extend(collection.stored());
+        }
+    }
+    for (at, stored) in all.iter().enumerate() {
+        let name = stored.name();
+        for other in all[..at].iter().filter(|other| other.name() == name) {
+            if stored.has_entries() && other.has_entries() {
+                return Err(format!("two collections or indexes have the name `{name}`"));
+            }
+            if stored.has_timers() && other.has_timers() {
+                return Err(format!("two timers or jobs have the name `{name}`"));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! Collections that are doubled or missing in a module's lists, keys of the author's types, and a changed `SessionMap`.
+
+use quorate_guest::prelude::*;
+use quorate_sim::{Failure, Sim};
+
+const QUOTAS: Map<String, u64> = Map::new("limits");
+const COPIED: Map<String, u64> = Map::new("limits");
+const UNLISTED: Sequence = Sequence::new("unlisted");
+const GIVEN_UP: Item<u8> = Item::new("given-up");
+const BY_SIZE: Index<u64, u64, u64> = Index::new("by-size", |size| Some(*size));
+const BY_HALF: Index<u64, u64, u64> = Index::new("by-size", |size| Some(*size / 2));
+const FORGOTTEN: Index<u64, u64, u64> = Index::unique("forgotten", |size| Some(*size));
+const SIZES: Table<u64, u64> = Table::new("sizes", &[&BY_SIZE]);
+const TWICE_INDEXED: Table<u64, u64> = Table::new("sizes", &[&BY_SIZE, &BY_HALF]);
+const LIKE_AN_INDEX: Set<u8> = Set::new("by-size");
+const ALARMS: Timers<u64> = Timers::new("limits");
+const MAILS: TypedJobs<String, ()> = TypedJobs::new("limits");
+
+macro_rules! listing {
+    ($name:ident: $($collection:ident),*) => {
+        struct $name;
+
+        #[module(name = "book", collections($($collection),*))]
+        impl $name {}
+    };
+}
+
+listing!(Maps: QUOTAS, COPIED);
+listing!(Indexes: TWICE_INDEXED);
+listing!(SetAndIndex: SIZES, LIKE_AN_INDEX);
+listing!(TimersAndJobs: ALARMS, MAILS);
+
+struct Book;
+
+#[module(name = "book", collections(QUOTAS, SIZES, ALARMS, QUOTAS), dropped("given-up"), __strict)]
+impl Book {
+    #[command]
+    fn try_use(cx: &mut Context<Self>, what: String) -> Result<()> {
+        match &*what {
+            "copied" => COPIED.insert(cx, "ann", &1),
+            "unlisted" => UNLISTED.next(cx).map(drop),
+            "forgotten index" => FORGOTTEN.find(cx, &1).map(drop),
+            "copied index" => SIZES.find_by(cx, &BY_HALF, &1).map(drop),
+            "given up" => GIVEN_UP.set(cx, &1),
+            "timers" => {
+                ALARMS.set(cx, &1, cx.time());
+                Ok(())
+            }
+            _ => GIVEN_UP.remove(cx).and_then(|()| QUOTAS.insert(cx, "ann", &100)),
+        }
+    }
+
+    #[query]
+    fn last(cx: &ReadContext) -> Result<u64> {
+        UNLISTED.last(cx)
+    }
+}
+
+#[test]
+fn doubled_name_is_refused_at_installation_and_deployment() {
+    for (refused, text) in [
+        (Sim::builder().native::<Maps>().map(drop), "or indexes have the name `limits`"),
+        (Sim::builder().native::<Indexes>().map(drop), "or indexes have the name `by-size`"),
+        (Sim::builder().native::<SetAndIndex>().map(drop), "or indexes have the name `by-size`"),
+        (Sim::builder().native::<TimersAndJobs>().map(drop), "or jobs have the name `limits`"),
+    ] {
+        let refused = refused.unwrap_err().to_string();
+        assert!(refused.contains(text), "{refused}");
+    }
+    let refused = Sim::native::<Book>().upgrade_to::<Maps>(b"").unwrap_err().to_string();
+    assert!(refused.contains("have the name `limits`"), "{refused}");
+}
+
+#[test]
+fn first_use_of_an_unlisted_handle_fails() {
+    let mut sim = Sim::native::<Book>();
+    sim.try_use("listed").unwrap();
+    let before = sim.state();
+    for (what, text) in [
+        ("copied", "two collections or indexes have the name `limits`"),
+        ("unlisted", r#"add the collection "unlisted" to #[module("#),
+        ("given up", "add the collection"),
+        ("forgotten index", "or the index to its table"),
+        ("copied index", "two collections or indexes have the name `by-size`"),
+        ("timers", r#"the timers "limits" need a function with #[timer"#),
+    ] {
+        let failure = sim.try_use(what).unwrap_err().to_string();
+        assert!(failure.contains(text), "{failure}");
+    }
+    assert!(sim.last().unwrap_err().to_string().contains("unlisted"));
+    assert_eq!(sim.state(), before);
+}
+
+struct OlderBook;
+
+#[module(name = "book", collections(QUOTAS))]
+impl OlderBook {
+    #[command]
+    fn number(cx: &mut Context<Self>, takes_next: bool) -> Result<u64> {
+        COPIED.insert(cx, "ann", &1)?;
+        if takes_next { UNLISTED.next(cx) } else { UNLISTED.last(cx) }
+    }
+}
+
+#[test]
+fn older_project_fails_only_where_its_tests_did() {
+    let mut sim = Sim::native::<OlderBook>();
+    assert_eq!(sim.number(false), Ok(0));
+    assert!(sim.number(true).unwrap_err().to_string().contains("unlisted"));
+}
+
+#[derive(Clone, Key, Serialize, Deserialize, JsonSchema)]
+struct Room(String);
+
+#[derive(Debug, PartialEq, Key, Serialize, Deserialize, JsonSchema)]
+struct Seat {
+    row: u8,
+    number: i16,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+enum Since {
+    Time(Timestamp),
+    Text(String),
+}
+
+const OLD_GUESTS: SessionMap<String, String> = SessionMap::new("guests");
+const OLD_SEATS: Set<(u8, i16)> = Set::new("seats");
+const GUESTS: SessionMap<Room, (String, Since)> = SessionMap::new("guests");
+const SEATS: Set<Seat> = Set::new("seats");
+const TEXT: &str = "2020-01-02T03:04:05Z";
+
+struct OldHotel;
+
+#[module(name = "hotel", collections(OLD_GUESTS, OLD_SEATS))]
+impl OldHotel {
+    #[command]
+    fn enter(cx: &mut Context<Self>, room: String, seat: String) -> Result<bool> {
+        OLD_SEATS.insert(cx, &(1, seat.parse()?))?;
+        OLD_GUESTS.insert(cx, cx.require_session()?, &room, &seat)
+    }
+}
+
+struct Hotel;
+
+#[module(name = "hotel", state_version = 2, collections(GUESTS, SEATS))]
+impl Hotel {
+    #[migrate(from = 1)]
+    fn add_times(cx: &mut Context<Self>) -> Result<()> {
+        GUESTS.migrate(cx, |seat: String| (seat, Since::Text(TEXT.to_owned())))
+    }
+
+    #[query]
+    fn guest(cx: &ReadContext, room: Room) -> Result<Option<(SessionId, String, bool)>> {
+        let found = GUESTS.get(cx, &room)?;
+        Ok(found
+            .map(|(session, (seat, since))| (session, seat, since == Since::Text(TEXT.to_owned()))))
+    }
+
+    #[query]
+    fn seats(cx: &ReadContext) -> Result<Vec<Seat>> {
+        SEATS.iter(cx).collect()
+    }
+}
+
+#[test]
+fn session_map_is_migrated_and_own_keys_take_over_the_data() -> Result<(), Failure> {
+    let mut sim = Sim::native::<OldHotel>();
+    let ann = sim.session(&[]);
+    assert_eq!(sim.by(ann).enter("attic", "front").unwrap_err().code(), Some(Error::OTHER));
+    sim.by(ann).enter("attic", "7")?;
+    sim.by(ann).enter("cellar", "-2")?;
+    let mut sim = sim.upgrade_to::<Hotel>(b"").unwrap();
+    assert_eq!(sim.seats()?, [Seat { row: 1, number: -2 }, Seat { row: 1, number: 7 }]);
+    assert_eq!(sim.guest(Room("attic".to_owned()))?, Some((ann, "7".to_owned(), true)));
+    let sent = format!("{TEXT:?}");
+    assert_eq!(Json::decode(sent.as_bytes()), Ok(Since::Text(TEXT.to_owned())));
+    sim.expire(ann);
+    assert_eq!(sim.guest(Room("attic".to_owned()))?, None);
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! An argument arrives as it was sent, or is refused.
+
+use std::collections::BTreeMap;
+
+use quorate_guest::prelude::*;
+use quorate_sim::{PayloadKind, Sim};
+use serde_json::Value;
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+struct Patch {
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "quorate_guest::present"
+    )]
+    note: Option<Option<String>>,
+    #[serde(default, alias = "items")]
+    lines: Vec<Line>,
+    #[serde(default, skip_serializing)]
+    password: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "kind")]
+enum Line {
+    Book { title: String, due: Option<Timestamp> },
+}
+
+macro_rules! desk {
+    ($name:ident $(, $option:ident)?) => {
+        struct $name;
+
+        #[module(name = "desk" $(, $option)?)]
+        impl $name {
+            #[command]
+            fn edit(_: &mut Context<Self>, note: Option<Option<String>>, any: Option<Value>) -> Result<String> {
+                Ok(format!("{note:?} {any:?}"))
+            }
+
+            #[command(transparent)]
+            fn patch(_: &mut Context<Self>, patch: Patch) -> Result<String> {
+                Ok(format!("{:?} {:?}", patch.note, patch.password))
+            }
+
+            #[command(transparent)]
+            fn times(_: &mut Context<Self>, times: BTreeMap<Timestamp, Timestamp>) -> Result<String> {
+                Ok(serde_json::to_string(&times)?)
+            }
+        }
+    };
+}
+
+desk!(Strict, __strict);
+desk!(Older);
+
+/// Sends JSON as the HTTP API does. Returns the result, or the message of the refusal.
+fn over_http<M: quorate_guest::native::ExportedModule>(json: &str) -> String {
+    let mut sim = Sim::native::<M>();
+    let session = sim.session(&[]);
+    let payload = sim.payload_from_json(PayloadKind::Command, json);
+    let direct = sim.call_bytes(session, json.as_bytes());
+    assert_eq!(payload.is_ok(), direct.is_ok(), "{json}");
+    match payload.and_then(|payload| sim.call_bytes(session, &payload)) {
+        Ok(result) => serde_json::from_slice(&result).unwrap(),
+        Err(failure) => failure.to_string(),
+    }
+}
+
+#[test]
+fn null_is_not_absence() {
+    for (json, received) in [
+        (r#""edit""#, "None None"),
+        (r#"{"edit":{"note":null}}"#, "Some(None) None"),
+        (r#"{"edit":{"note":"null","any":null}}"#, r#"Some(Some("null")) Some(Null)"#),
+        (r#"{"patch":{"note":null}}"#, "Some(None) None"),
+        (r#"{"patch":{"password":"secret"}}"#, r#"None Some("secret")"#),
+    ] {
+        assert_eq!(over_http::<Strict>(json), received);
+    }
+    let mut sim = Sim::native::<Strict>();
+    assert_eq!(StrictCalls::edit(&mut sim, None, None).unwrap(), "None None");
+    assert_eq!(StrictCalls::edit(&mut sim, Some(None), None).unwrap(), "Some(None) None");
+}
+
+#[test]
+fn unknown_field_is_refused_at_any_depth() {
+    for (patch, field) in [
+        (r#"{"notes":"a"}"#, "notes"),
+        (r#"{"notes":null}"#, "notes"),
+        (
+            r#"{"items":[{"kind":"Book","title":"a"},{"kind":"Book","title":"b","isbn":1}]}"#,
+            "items.1.isbn",
+        ),
+    ] {
+        let json = format!(r#"{{"patch":{patch}}}"#);
+        let refusal = over_http::<Strict>(&json);
+        assert!(refusal.contains(&format!("unknown field `{field}`")), "{refusal}");
+        assert_eq!(over_http::<Older>(&json), "None None");
+    }
+}
+
+/// Its clients send null for `None`.
+#[test]
+fn older_project_reads_null_as_before() {
+    assert_eq!(over_http::<Older>(r#"{"edit":{"note":null}}"#), "None None");
+}
+
+#[test]
+#[should_panic(expected = "would arrive as `None`, in the field `note`")]
+fn client_of_an_older_project_cannot_send_a_null_that_counts() {
+    drop(OlderCalls::edit(&mut Sim::native::<Older>(), Some(None), None));
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+struct CarelessPatch {
+    title: Option<String>,
+    remark: Option<Option<String>>,
+}
+
+struct Careless;
+
+#[module(name = "desk", __strict)]
+impl Careless {
+    #[command]
+    fn edit_all(_: &mut Context<Self>, _patches: Vec<CarelessPatch>) -> Result<()> {
+        Ok(())
+    }
+}
+
+#[test]
+fn field_that_would_read_null_as_absence_is_refused() {
+    let refused = Sim::builder().native::<Careless>().unwrap_err().to_string();
+    assert!(refused.contains("`remark` in the arguments of `edit-all`"), "{refused}");
+}
+
+/// `guest-js/tests/types.test.ts` checks the same list.
+#[test]
+fn times_have_the_values_and_errors_of_the_shared_list() {
+    #[derive(Deserialize)]
+    struct Cases {
+        times: Vec<(String, u64)>,
+        errors: Vec<(String, String)>,
+    }
+    let list = include_str!("../../../guest-js/tests/times.json");
+    let cases: Cases = serde_json::from_str(list).unwrap();
+    for (text, micros) in cases.times {
+        let read = over_http::<Older>(&format!(r#"{{"times":{{"{text}":7,"9":"{text}"}}}}"#));
+        let expected = BTreeMap::from([(micros, 7), (9, micros)]);
+        assert_eq!(read, serde_json::to_string(&expected).unwrap());
+    }
+    for (text, expected) in cases.errors {
+        let refusal = over_http::<Strict>(&format!(r#"{{"times":{{"9":"{text}"}}}}"#));
+        assert!(refusal.contains(&format!("expected {expected}")), "{refusal}");
+    }
+    let tagged =
+        r#"{"patch":{"lines":[{"kind":"Book","title":"a","due":"2020-01-02T03:04:05Z"}]}}"#;
+    assert_eq!(over_http::<Strict>(tagged), "None None");
+}
