@@ -153,9 +153,11 @@ exclude = ["sdk"]
 const SIMULATOR: &str = "quorate-sim";
 
 const FEATURES: &str = r#"
+[features]
+# Refuses an argument with an unknown field at any depth, and tells null from absence.
+default = ["quorate-guest/strict"]
 # With this feature, tests of `native_and_wasm!` also run the WebAssembly module. First build it with
 # `quorate module build`, then run `cargo test --features wasm`.
-[features]
 wasm = ["quorate-sim/wasm"]
 "#;
 

@@ -29,6 +29,7 @@ function controlOf(schema, field, isRequired) {
   const control = create("input", { autocomplete: "off", spellcheck: "false", placeholder: hint });
   const read = () => {
     if (control.value === "" && !isRequired) return undefined;
+    if (control.value === "null" && [field.type].flat().includes("null")) return "null";
     if (type === "string") return JSON.stringify(control.value);
     // Other values are JSON. Their text is only checked, because JavaScript would round numbers.
     const text = control.value.trim() || "null";

@@ -15,13 +15,28 @@ struct Correction {
     typescript: &'static str,
 }
 
-static CORRECTIONS: [Correction; 1] = [Correction {
-    release: Version::new(0, 1, 3),
-    rust: "a float can be read back changed, an index can lose its rows, a cursor can show a \
+static CORRECTIONS: [Correction; 2] = [
+    Correction {
+        release: Version::new(0, 1, 3),
+        rust: "a float can be read back changed, an index can lose its rows, a cursor can show a \
            filtered row, and a deployment can erase a renamed field",
-    typescript: "a union can lose a field, an index can lose its rows, a cursor can show a \
+        typescript: "a union can lose a field, an index can lose its rows, a cursor can show a \
                  filtered row, and a deployment can erase a renamed field",
-}];
+    },
+    Correction {
+        release: Version::new(0, 1, 4),
+        rust: "an unknown field of an argument is dropped, null is read as absence, and two collections can \
+           share a name",
+        typescript: "an unknown field of a row or of an argument is dropped",
+    },
+];
+
+const NOT_STRICT_RUST: &str = "\
+warning: the module drops unknown fields within its arguments, and reads null as absence
+  hint: to end this, add default = [\"quorate-guest/strict\"] to [features] in Cargo.toml";
+const NOT_STRICT_TYPESCRIPT: &str = "\
+warning: the module drops the unknown fields of rows and arguments, and only logs that
+  hint: to refuse them, add \"quorate\": { \"strict\": true } to package.json";
 
 /// The first release with a library for TypeScript. That library does not name its release.
 pub(crate) const FIRST_TYPESCRIPT: Version = Version::new(0, 1, 2);
@@ -31,6 +46,7 @@ pub(crate) const FIRST_TYPESCRIPT: Version = Version::new(0, 1, 2);
 struct Manifest {
     sdk: Option<Version>,
     quickjs: Option<String>,
+    strict: Option<bool>,
 }
 
 /// Warns on standard error about a module that was just built, at most once in a process.
@@ -50,7 +66,7 @@ pub(crate) fn expects_dates(code: &[u8]) -> bool {
 }
 
 fn warning(manifest: &[u8]) -> Option<String> {
-    let Manifest { sdk, quickjs } = serde_json::from_slice(manifest).ok()?;
+    let Manifest { sdk, quickjs, strict } = serde_json::from_slice(manifest).ok()?;
     let is_typescript = quickjs.is_some();
     let release = sdk.or_else(|| is_typescript.then_some(FIRST_TYPESCRIPT))?;
     let missing = CORRECTIONS.iter().filter(|correction| release < correction.release);
@@ -59,12 +75,14 @@ fn warning(manifest: &[u8]) -> Option<String> {
         (!symptoms.is_empty()).then(|| format!("  before {}, {symptoms}\n", correction.release))
     });
     let missing: String = missing.collect();
-    (!missing.is_empty()).then(|| {
-        format!(
+    if !missing.is_empty() {
+        return Some(format!(
             "warning: the project's copy of the library lacks corrections of wrong results\n\
              {missing}  hint: run `quorate module update-sdk`, and deploy the new build"
-        )
-    })
+        ));
+    }
+    let advice = if is_typescript { NOT_STRICT_TYPESCRIPT } else { NOT_STRICT_RUST };
+    strict.is_none().then(|| advice.to_owned())
 }
 
 #[cfg(test)]
@@ -77,10 +95,11 @@ mod tests {
         assert!(warning(r#"{"sdk":"0.1.0"}"#).contains("before 0.1.3, a float"));
         assert!(warning(r#"{"quickjs":"0.11.0"}"#).contains("before 0.1.3, a union"));
         let current = env!("CARGO_PKG_VERSION");
+        assert_eq!(warning(&format!(r#"{{"sdk":"{current}"}}"#)), NOT_STRICT_RUST);
         for manifest in [
-            &format!(r#"{{"sdk":"{current}"}}"#),
-            &format!(r#"{{"sdk":"{current}","quickjs":"0.11.0"}}"#),
-            r#"{"sdk":"0.1.10"}"#,
+            &format!(r#"{{"sdk":"{current}","strict":true}}"#),
+            &format!(r#"{{"sdk":"{current}","quickjs":"0.11.0","strict":true}}"#),
+            r#"{"sdk":"0.1.10","strict":true}"#,
             r#"{"sdk":"a library for Zig"}"#,
             "{}",
         ] {

@@ -3,6 +3,8 @@
 //! Modules have their own target directory, because their compiler can differ from the one for
 //! other code.
 
+mod checks;
+
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -92,6 +94,8 @@ pub(crate) struct ModuleCrate {
     metadata: Metadata,
     toolchain: GuestToolchain,
     is_offline: bool,
+    /// Arguments of cargo that turn checks on.
+    checks: Vec<&'static str>,
 }
 
 impl ModuleCrate {
@@ -104,7 +108,8 @@ impl ModuleCrate {
                 CliError::new(Exit::REFUSED, Slug::ToolchainMissing, error.to_string())
                     .hint(error.hint())
             })?;
-        Ok(Self { package, metadata, toolchain, is_offline: args.offline })
+        let checks = checks::missing_settings(&metadata);
+        Ok(Self { package, metadata, toolchain, is_offline: args.offline, checks })
     }
 
     pub(crate) fn directory(&self) -> &Path {
@@ -136,6 +141,7 @@ impl ModuleCrate {
         cargo
             .args(["--lib", "--crate-type", "cdylib"])
             .args(["--package", &self.package.id.repr])
+            .args(&self.checks)
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
         match profile {

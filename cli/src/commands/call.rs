@@ -1,7 +1,9 @@
 //! `quorate call`: sends a command to the module.
 
+mod file;
 mod journal;
 pub(crate) mod lines;
+mod mistakes;
 
 use std::path::PathBuf;
 
@@ -44,6 +46,9 @@ pub(crate) struct CommandArgs {
     /// With --lines: send all commands from this line on, whatever earlier runs have sent
     #[arg(long, value_name = "N", requires = "lines", conflicts_with_all = ["arguments", "hex", "file"])]
     from_line: Option<usize>,
+    /// With --lines: send a time that looks like seconds or milliseconds, and so is early in 1970
+    #[arg(long, requires = "lines", conflicts_with_all = ["arguments", "hex", "file"])]
+    allow_1970: bool,
 }
 
 #[derive(Serialize)]
@@ -59,7 +64,7 @@ struct CommandOutput<'a> {
 
 pub(crate) async fn run(args: &CommandArgs, options: &GlobalArgs) -> Result {
     if let Some(path) = &args.lines {
-        let lines = Lines::read(path)?;
+        let lines = Lines::read(path, args.allow_1970)?;
         let output = Box::pin(lines.import(args.from_line, None, options)).await?;
         let text =
             |&ImportOutput { applied, skipped }: &ImportOutput| match (skipped, args.from_line) {

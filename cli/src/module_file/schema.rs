@@ -54,6 +54,10 @@ pub(crate) fn ask_module(engine: &Engine, file: &Path, code: &[u8]) -> Result<Ve
         .map_err(failed)?;
     match called.outcome {
         Ok(ModuleReturn::Success(schema)) => Ok(schema),
+        Ok(ModuleReturn::ApplicationError { payload, .. }) => {
+            let text = format!("the module has a mistake: {}", String::from_utf8_lossy(&payload));
+            Err(CliError::new(Exit::REFUSED, Slug::BuildFailed, text))
+        }
         outcome => {
             let text = format!("{} does not return its schema: {outcome:?}", file.display());
             Err(CliError::input(text).hint("build it with `--features quorate-guest/schema`"))

@@ -170,15 +170,16 @@ fn assignment(schema: &Schema, field: &Field) -> String {
 
 fn placeholder(schema: &Schema, ty: &Type) -> String {
     match schema.resolve(ty) {
+        _ if schema.is_timestamp(ty) => "TIME".to_owned(),
         Type::Null => "null".to_owned(),
         Type::Boolean => "true|false".to_owned(),
         Type::Integer { .. } | Type::Number => "NUMBER".to_owned(),
         Type::Text => "TEXT".to_owned(),
         Type::Constant(text) => text.clone(),
         Type::OneOf(variants) => {
-            let types = variants.iter().map(|variant| schema.resolve(&variant.ty));
-            let names: Vec<String> =
-                types.filter(|ty| **ty != Type::Null).map(|ty| placeholder(schema, ty)).collect();
+            let types = variants.iter().map(|variant| &variant.ty);
+            let types = types.filter(|ty| *schema.resolve(ty) != Type::Null);
+            let names: Vec<String> = types.map(|ty| placeholder(schema, ty)).collect();
             if names.iter().any(|name| name == "JSON") {
                 "JSON".to_owned()
             } else {
@@ -310,16 +311,20 @@ fn parse_fields(
     }
 }
 
-/// Converts the text of an argument. Text needs no quotes; lists and objects are JSON.
+/// Converts the text of an argument. Text needs no quotes; lists and objects are JSON. `null` is text
+/// only if the type has no null.
 /// Numbers keep their digits, which `serde_json::Value` would round.
 fn parse_value(schema: &Schema, ty: &Type, text: &str) -> Option<Box<RawValue>> {
     let written = |is_first: fn(char) -> bool| {
         serde_json::from_str::<Box<RawValue>>(text).ok().filter(|it| it.get().starts_with(is_first))
     };
     match schema.resolve(ty) {
+        // The module reads the text of a time, and says what is wrong with it.
+        _ if schema.is_timestamp(ty) && text.get(4..5) == Some("-") => Some(json(text)),
+        _ if text == "null" && has_null(schema, ty, 0) => Some(json(&())),
         Type::Text => Some(json(text)),
         Type::Constant(constant) => (constant == text).then(|| json(text)),
-        Type::Null => (text == "null").then(|| json(&())),
+        Type::Null => None,
         Type::Boolean => text.parse::<bool>().ok().map(|value| json(&value)),
         // `Type` cannot hold the range of an integer with 128 bits. The module checks it.
         Type::Integer { min, max } if *max > u64::MAX.into() => match text.parse::<i128>() {
@@ -337,6 +342,16 @@ fn parse_value(schema: &Schema, ty: &Type, text: &str) -> Option<Box<RawValue>> 
         Type::Any | Type::Named(_) | Type::All(_) => written(|_| true),
         Type::List(_) | Type::Tuple(_) => written(|first| first == '['),
         Type::Map(_) | Type::Object(_) => written(|first| first == '{'),
+    }
+}
+
+fn has_null(schema: &Schema, ty: &Type, depth: usize) -> bool {
+    match schema.resolve(ty) {
+        // A type can be its own variant.
+        Type::OneOf(variants) if depth < 4 => {
+            variants.iter().any(|variant| has_null(schema, &variant.ty, depth + 1))
+        }
+        other => *other == Type::Null,
     }
 }
 
@@ -374,6 +389,10 @@ mod tests {
             ("set key=a value=1", r#"{"set":{"key":"a","value":"1"}}"#),
             ("set value=b=c key=", r#"{"set":{"key":"","value":"b=c"}}"#),
             ("compare-and-set key=a value=1", r#"{"compare-and-set":{"key":"a","value":"1"}}"#),
+            (
+                "compare-and-set key=null expected=null value=1",
+                r#"{"compare-and-set":{"expected":null,"key":"null","value":"1"}}"#,
+            ),
             ("set key=a valeu=1", "set has no field `valeu`; did you mean `value`?"),
             ("set key=a", "set also needs value=TEXT"),
             ("set key=a key=b value=1", "the field `key` is there twice"),

@@ -132,3 +132,8 @@ fn seed_is_applied_only_to_new_data() {
         assert_eq!(value_of(&crate::dev::start_at(quorate, 1, port, &flags)), 2);
     }
 }
+
+#[test]
+fn array_of_commands_is_named() {
+    Import::new().check(r#"[{"add":1},{"add":2}]"#, &[], (2, "begins a JSON array", 0));
+}

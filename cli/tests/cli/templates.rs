@@ -7,6 +7,7 @@
 //! compiler for modules, which `cargo xtask soak` or `quorate module build` installs.
 
 mod documents;
+mod mistakes;
 mod model;
 mod partitions;
 mod relay;

@@ -71,9 +71,16 @@ impl FromStr for Recipient {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = text.trim();
         let post_quantum = |_| text.parse().map(|key| Self::PostQuantum(Box::new(key)));
         let key = text.parse().map(Self::Classic).or_else(post_quantum);
-        key.map_err(|_| "expected a public key from age-keygen, which begins with age1")
+        key.map_err(|_| match text {
+            _ if text.starts_with("age1") => "the public key is damaged: copy it again, whole",
+            _ if text.starts_with("AGE-SECRET-KEY-") => {
+                "this is a private key; its public key begins with age1, and `age-keygen -y FILE` prints it"
+            }
+            _ => "expected a public key from age-keygen, which begins with age1",
+        })
     }
 }
 
@@ -97,10 +104,28 @@ impl fmt::Debug for Keys {
 }
 
 impl Keys {
-    /// Reads the text of a file from `age-keygen`. Returns `None` if it has no key, or other lines.
-    pub fn parse(text: &str) -> Option<Self> {
-        let keys = IdentityFile::from_buffer(text.as_bytes()).ok()?.into_identities().ok()?;
-        (!keys.is_empty()).then(|| Self(Arc::new(keys)))
+    /// Reads the text of a file from `age-keygen`, also with spaces around its lines.
+    ///
+    /// # Errors
+    /// Names the line that is no key, but not its content.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut keys = Vec::new();
+        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
+            let file = IdentityFile::from_buffer(line.as_bytes()).ok();
+            keys.extend(file.and_then(|file| file.into_identities().ok()).ok_or_else(
+                || match line {
+                    _ if line.starts_with("age1") => format!("line {number} is a public key"),
+                    _ if line.starts_with("AGE-SECRET-KEY-") => {
+                        format!("the key in line {number} is damaged")
+                    }
+                    _ => format!("line {number} does not begin with AGE-SECRET-KEY- or #"),
+                },
+            )?);
+        }
+        if keys.is_empty() {
+            return Err("it has only comments and empty lines".to_owned());
+        }
+        Ok(Self(Arc::new(keys)))
     }
 
     fn decrypt(&self, bytes: &[u8]) -> Result<Vec<u8>, age::DecryptError> {

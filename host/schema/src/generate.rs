@@ -22,12 +22,6 @@ const SAFE_INTEGER_MAX: i128 = (1 << 53) - 1;
 const ERROR_CLASSES: [&str; 5] =
     ["Error", "QuorateError", "AggregateError", "EvalError", "RangeError"];
 
-/// The descriptions of a timestamp in the two libraries for modules begin with these sentences.
-const TIMESTAMPS: [&str; 2] = [
-    "Replicated time, in microseconds since the Unix epoch.",
-    "A time in microseconds since 1970.",
-];
-
 /// Language of a generated client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Language {
@@ -81,13 +75,9 @@ impl Precision {
         self != Self::Loose
     }
 
-    /// Returns true if the client has a date in place of this type. The name `Timestamp` would not tell,
-    /// because an author may use it for seconds.
-    fn is_date(self, Definition { ty, description }: &Definition) -> bool {
-        let description = description.as_deref().unwrap_or_default();
-        self == Self::Dates
-            && matches!(ty, Type::Integer { .. })
-            && TIMESTAMPS.iter().any(|it| description.starts_with(it))
+    /// Returns true if the client has a date in place of this type.
+    fn is_date(self, definition: &Definition) -> bool {
+        self == Self::Dates && definition.is_timestamp()
     }
 }
 
@@ -298,7 +288,7 @@ mod tests {
             include_str!("../../../guest-sdk/src/session.rs"),
             include_str!("../../../guest-js/sdk/types/numbers.ts"),
         ];
-        for (library, description) in libraries.into_iter().zip(TIMESTAMPS) {
+        for (library, description) in libraries.into_iter().zip(crate::timestamps::TIMESTAMPS) {
             assert!(library.contains(description), "{description}");
             let types = json!({
                 "Time": { "type": "integer", "format": "uint64", "description": description },

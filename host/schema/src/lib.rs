@@ -11,6 +11,7 @@ mod function_names;
 mod generate;
 mod openapi;
 mod section;
+mod timestamps;
 mod types;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -18,6 +18,24 @@ function same(actual: string[], expected: string[]): void {
 }
 "#;
 const WARNING: &str = "hint: run `quorate module update-sdk`";
+const DROPPING: &str = r#"
+import { command, defineModule, item, t } from "quorate";
+const name = item("name", t.object({ first: t.string() }));
+const args = { person: t.object({ first: t.string(), last: t.string() }) };
+export default defineModule({ commands: { set: command({ args, handler: (cx, { person }) => name.set(cx, person) }) } });
+"#;
+const DROPPING_TEST: &str = r#"
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { simulate } from "quorate/test";
+import dropping from "./modules/dropping.ts";
+test("drops and logs", async () => {
+  const sim = await simulate(dropping, { module: "dropping" });
+  await sim.send("call", '{"set":{"person":{"first":"a","last":"b","age":1}}}');
+  assert.equal((await sim.data())[0]?.[1], '{"first":"a"}');
+  assert.match(JSON.stringify(sim.logs), /unknown field `person.age`.*unknown field `last`/);
+});
+"#;
 
 fn project(version: &str) -> Project {
     Project::unpack(&release::directory(version).join("project.tar.xz"))
@@ -40,6 +58,16 @@ fn released_projects_store_the_same_bytes_with_the_new_library() {
         let tested = succeeded(&mut project.quorate(&["module", "test"]));
         assert!(tested.contains("as in its release") && !tested.contains(WARNING), "{tested}");
     }
+}
+
+#[test]
+fn released_project_that_drops_a_field_keeps_working_and_is_told() {
+    let project = project("0.1.3");
+    succeeded(&mut project.quorate(&["module", "update-sdk"]));
+    project.write("tests/modules/dropping.ts", DROPPING);
+    project.write("tests/dropping.test.ts", DROPPING_TEST);
+    let tested = succeeded(&mut project.quorate(&["module", "test"]));
+    assert!(tested.contains("drops and logs") && tested.contains("\"strict\": true"), "{tested}");
 }
 
 #[test]

@@ -49,8 +49,8 @@ impl ArchiveArgs {
                 return Err(CliError::input("--key needs the name of a file, and not the key"));
             }
             let keys = Keys::parse(&read_text(Path::new(file), KEY_FILE_BYTES_MAX)?);
-            keys.ok_or_else(|| {
-                CliError::input(format!("{file} is not a private key of age-keygen"))
+            keys.map_err(|cause| {
+                CliError::input(format!("{file} is not a private key of age-keygen: {cause}"))
             })
         });
         let (keys, selector) = (keys.transpose()?, self.cluster.as_deref().unwrap_or_default());

@@ -70,13 +70,12 @@ impl Journal {
         Ok(Self { path, file, state })
     }
 
-    /// Returns true if `commands` begin with those that were sent.
-    pub(super) fn matches<'a>(&self, mut commands: impl Iterator<Item = &'a str>) -> bool {
-        let ImportState { done, hash, pending, .. } = &self.state;
-        let found =
-            commands.by_ref().take(*done).fold(String::new(), |hash, it| chained(&hash, it));
-        let next = commands.next().map(|it| chained(hash, it));
-        found == *hash && pending.as_ref().is_none_or(|(sent, _)| next.as_ref() == Some(sent))
+    /// Returns the number of commands that are done or pending, and their hash.
+    pub(super) fn sent(&self) -> (usize, &str) {
+        match &self.state.pending {
+            Some((hash, _)) => (self.state.done + 1, hash),
+            None => (self.state.done, &self.state.hash),
+        }
     }
 
     /// Returns the idempotency key of the next command.
@@ -149,14 +148,13 @@ mod tests {
 
         let mut second = open().unwrap();
         assert_eq!(second.key(), first_key);
-        assert!(second.matches(["a", "b", "c"].into_iter()));
-        assert!(!second.matches(["a", "c"].into_iter()) && !second.matches(["a"].into_iter()));
+        assert_eq!(second.sent(), (2, &*chained(&chained("", "a"), "b")));
         assert_eq!(second.begin("b"), Ok(()));
         second.state.pending.as_mut().unwrap().1 -= REPEATABLE_TIME;
         assert_eq!(second.begin("b").unwrap_err().exit(), Exit::UNKNOWN);
 
         second.note_refusal();
         assert_ne!(second.key(), first_key);
-        assert!(second.matches(["a", "c"].into_iter()));
+        assert_eq!(second.sent(), (1, &*chained("", "a")));
     }
 }

@@ -5,11 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use quorate_admin_api::{ActivationKindInfo, rfc3339};
+use quorate_schema::Schema;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
 
+use super::file::{CommandFile, CommandLine};
 use super::journal::{ImportState, Journal, chained, states_in};
+use super::mistakes;
 use crate::client::identity;
 use crate::client::keyed::{KeyedConnection, KeyedOutcome, digest};
 use crate::client::partitions::{any_schema, check_place, describe, index_of, on_cluster};
@@ -18,22 +21,16 @@ use crate::error::{CliError, Result, Slug};
 use crate::exit_code::Exit;
 use crate::options::GlobalArgs;
 use crate::payload::by_name::CallKind;
-use crate::terminal::input;
 use crate::terminal::progress::Progress;
 
-const INPUT_BYTES_MAX: u64 = 1 << 30;
 const FROM_LINE_HINT: &str = "nothing was sent; `--from-line N` sends all commands from line N on";
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The commands of a file.
 pub(crate) struct Lines {
-    name: String,
-    /// Names the journal: the path, or for a pipe the first command.
-    origin: String,
-    /// The hash of all commands, if they come from a pipe.
-    pipe_hash: Option<String>,
-    /// Each command has the number of its line.
-    commands: Vec<(usize, Box<RawValue>)>,
+    file: CommandFile,
+    /// True if a time may look like seconds or milliseconds.
+    allows_1970: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -54,6 +51,39 @@ struct Target {
     passed: usize,
 }
 
+/// The comparison of a journal with the file, while the file is read.
+enum Resumption {
+    /// The import is new. Its id is a hash of all commands, and it skips those before the line `from`.
+    New { from: Option<usize> },
+    /// So many commands were sent and are not compared yet. The others have this hash.
+    Continued { left: usize, hash: String },
+}
+
+/// Chooses the cluster of each command.
+struct Router<'a> {
+    file: &'a CommandFile,
+    /// `None` if there is only one cluster.
+    schema: Option<&'a Schema>,
+    count: usize,
+}
+
+impl Router<'_> {
+    /// Returns the commands, each with the index of its cluster.
+    fn commands(&self) -> impl Iterator<Item = Result<(CommandLine, usize)>> + Send {
+        self.file.commands().map(|command| {
+            let command = command?;
+            let Some(schema) = self.schema else { return Ok((command, 0)) };
+            let index = index_of(schema, CallKind::Command, command.json.get(), self.count);
+            let index = index.map_err(|error| {
+                error.about(&format!("line {} of {}", command.number, self.file.name)).hint(
+                    "nothing was sent; commands without a key need a file of their own, and --partition",
+                )
+            })?;
+            Ok((command, index))
+        })
+    }
+}
+
 /// The state of a cluster before the import.
 struct Past {
     journal: PathBuf,
@@ -66,27 +96,9 @@ struct Past {
 }
 
 impl Lines {
-    pub(crate) fn read(path: &Path) -> Result<Self> {
-        let (name, text) = (input::name(path), input::read_text(path, INPUT_BYTES_MAX)?);
-        let mut commands: Vec<(usize, Box<RawValue>)> = Vec::new();
-        for (number, line) in (1..).zip(text.lines()) {
-            if line.trim().is_empty() || line.trim_start().starts_with('#') {
-                continue;
-            }
-            let json = serde_json::from_str(line).map_err(|error| {
-                let cause = error.to_string().replace(" line 1 column", " column");
-                CliError::input(format!("line {number} of {name} is not JSON: {cause}"))
-                    .hint("nothing was sent; each line needs a whole command, such as {\"add\":5}")
-            })?;
-            commands.push((number, json));
-        }
-        let (_, first) =
-            commands.first().ok_or_else(|| CliError::input(format!("{name} has no command")))?;
-        let file = path.canonicalize().ok().filter(|it| it.is_file() && path != Path::new("-"));
-        let pipe_hash =
-            file.is_none().then(|| hash(String::new(), commands.iter().map(|it| it.1.get())));
-        let origin = file.map_or_else(|| first.get().to_owned(), |it| it.display().to_string());
-        Ok(Self { name, origin, pipe_hash, commands })
+    /// Checks that all lines are JSON. Blocks.
+    pub(crate) fn read(path: &Path, allows_1970: bool) -> Result<Self> {
+        Ok(Self { file: CommandFile::open(path)?, allows_1970 })
     }
 
     /// Sends the commands that no earlier run has applied, or those from the line `from` on. Stops at the first
@@ -98,8 +110,7 @@ impl Lines {
         options: &GlobalArgs,
     ) -> Result<ImportOutput> {
         let clusters = options.clusters()?;
-        let routes = self.routes(&clusters, options).await?;
-        let last = self.commands.last().map_or(0, |(line, _)| *line);
+        let last = self.file.last_line;
         if from.is_some_and(|from| !(1..=last + 1).contains(&from)) {
             return Err(CliError::input(format!("--from-line must be 1 to {}", last + 1)));
         }
@@ -113,60 +124,81 @@ impl Lines {
         if from.is_none() && !restored.is_empty() {
             return Err(self.restored(&restored));
         }
-        let mut targets = Vec::new();
-        for (index, (cluster, past)) in clusters.iter().zip(pasts).enumerate() {
-            // The other partitions still have their lines.
-            let from = from.filter(|_| past.is_restored || restored.is_empty());
-            let own = self.commands.iter().zip(&routes).filter(|(_, route)| **route == index);
-            let own: Vec<_> = own.map(|((line, json), _)| (*line, json.get())).collect();
-            targets.push(on_cluster(cluster, async { self.target(&own, from, past) }).await?);
+        let is_partitioned = clusters.len() > 1;
+        let schema = match any_schema(&clusters, Instant::now() + options.timeout).await {
+            // A module may have no schema, and a node of an old release does not describe it.
+            Err(error) if !is_partitioned && error.exit() != Exit::UNREACHABLE => None,
+            schema => Some(schema?),
+        };
+        if let Some(schema) = &schema {
+            mistakes::check(&self.file, schema, self.allows_1970, from)?;
         }
-        let (progress, mut applied, mut failure) = (Progress::new(options), 0, None);
-        progress.begin(self.commands.len() as u64, "sending commands");
-        for (position, ((line, json), &route)) in self.commands.iter().zip(&routes).enumerate() {
-            let (cluster, Target { journal, first_index, connection, passed }) =
-                (&clusters[route], &mut targets[route]);
+        let schema = schema.as_ref().filter(|_| is_partitioned);
+        let router = Router { file: &self.file, schema, count: clusters.len() };
+
+        let mut opened = Vec::new();
+        let is_any_restored = !restored.is_empty();
+        for (cluster, past) in clusters.iter().zip(pasts) {
+            // The other partitions still have their lines.
+            let from = from.filter(|_| past.is_restored || !is_any_restored);
+            opened.push(on_cluster(cluster, async { Target::open(past, from) }).await?);
+        }
+        for command in router.commands() {
+            let (command, route) = command?;
+            for (index, (target, resumption)) in opened.iter_mut().enumerate() {
+                resumption.read(&command, index == route, &mut target.journal);
+            }
+        }
+        for (cluster, (target, resumption)) in clusters.iter().zip(&opened) {
+            on_cluster(cluster, async { self.check_resumed(&target.journal, resumption) }).await?;
+        }
+        let mut targets: Vec<_> = opened.into_iter().map(|(target, _)| target).collect();
+        targets.iter().try_for_each(|target| target.journal.save())?;
+
+        let progress = Progress::new(options);
+        progress.begin(self.file.count as u64, "sending commands");
+        let applied = self.send_all(&router, &clusters, &mut targets, from, &progress).await;
+        progress.end();
+        for Target { journal, .. } in &mut targets {
+            journal.state.finished = self.file.pipe_hash.clone().filter(|_| applied.is_ok());
+            journal.save()?;
+        }
+        applied.map(|applied| ImportOutput { applied, skipped: self.file.count - applied })
+    }
+
+    /// Returns the number of commands that this run has applied.
+    async fn send_all(
+        &self,
+        router: &Router<'_>,
+        clusters: &[GlobalArgs],
+        targets: &mut [Target],
+        from: Option<usize>,
+        progress: &Progress,
+    ) -> Result<usize> {
+        let mut applied = 0;
+        let mut unsaved: Option<usize> = None;
+        for (position, command) in (0..).zip(router.commands()) {
+            let (CommandLine { number, json }, route) = command.map_err(|error| {
+                error.hint("run the command again, without `--from-line`; it applies no line twice")
+            })?;
+            // The next command for that cluster would save its journal, but it may come much later.
+            if let Some(previous) = unsaved.take_if(|previous| *previous != route) {
+                targets[previous].journal.save()?;
+            }
+            let cluster = &clusters[route];
+            let Target { journal, first_index, connection, passed } = &mut targets[route];
             *passed += 1;
             if *passed <= journal.state.done {
                 continue;
             }
-            progress.set_position(position as u64);
-            match on_cluster(cluster, send(json, journal, connection, cluster)).await {
-                Ok(index) => applied += usize::from(index > *first_index),
-                Err(error) => {
-                    let is_pending = journal.state.pending.is_some();
-                    failure = Some(self.stopped_at(*line, &error, is_pending, from));
-                    break;
-                }
-            }
-            // The next command for this cluster would save the journal, but it may come much later.
-            if routes.get(position + 1) != Some(&route) {
-                journal.save()?;
-            }
+            progress.set_position(position);
+            let sent = on_cluster(cluster, send(&json, journal, connection, cluster)).await;
+            let is_pending = journal.state.pending.is_some();
+            let index = sent.map_err(|error| self.stopped_at(number, &error, is_pending, from))?;
+            applied += usize::from(index > *first_index);
+            unsaved = Some(route);
         }
-        progress.end();
-        for Target { journal, .. } in &mut targets {
-            journal.state.finished = self.pipe_hash.clone().filter(|_| failure.is_none());
-            journal.save()?;
-        }
-        let output = ImportOutput { applied, skipped: self.commands.len() - applied };
-        failure.map_or(Ok(output), Err)
-    }
-
-    /// Returns the index of the cluster of each command.
-    async fn routes(&self, clusters: &[GlobalArgs], options: &GlobalArgs) -> Result<Vec<usize>> {
-        if clusters.len() == 1 {
-            return Ok(vec![0; self.commands.len()]);
-        }
-        let schema = any_schema(clusters, Instant::now() + options.timeout).await?;
-        let route = |(line, json): &(usize, Box<RawValue>)| {
-            index_of(&schema, CallKind::Command, json.get(), clusters.len()).map_err(|error| {
-                error.about(&format!("line {line} of {}", self.name)).hint(
-                    "nothing was sent; commands without a key need a file of their own, and --partition",
-                )
-            })
-        };
-        self.commands.iter().map(route).collect()
+        Ok(applied)
     }
 
     /// Compares a cluster with the journals of this input in `directory`.
@@ -181,7 +213,7 @@ impl Lines {
         let mut activations: Vec<_> =
             kept.map(|(index, time, _)| format!("{index} {time}")).collect();
 
-        let prefix = format!("import-{}-", hex::encode(digest(&self.origin)));
+        let prefix = format!("import-{}-", hex::encode(digest(&self.file.origin)));
         let name = format!("{prefix}{cluster}.json");
         // A restored cluster has another id, but the same activations.
         let is_restored = states_in(directory, &name).is_empty()
@@ -192,7 +224,7 @@ impl Lines {
 
     fn restored(&self, clusters: &[&GlobalArgs]) -> CliError {
         let text =
-            format!("{} was sent to the cluster from which this one was restored", self.name);
+            format!("{} was sent to the cluster from which this one was restored", self.file.name);
         let places = clusters.iter().filter_map(|it| it.place().filter(|place| place.count > 1));
         let places: Vec<_> = places.map(|place| place.to_string()).collect();
         if places.is_empty() {
@@ -202,37 +234,22 @@ impl Lines {
         CliError::input(text).about(&places.join(", ")).hint(hint)
     }
 
-    /// Opens the journal of a cluster, whose commands are `own`.
-    fn target(&self, own: &[(usize, &str)], from: Option<usize>, past: Past) -> Result<Target> {
-        let Past { journal, applied_index, reinstalled, activation, .. } = past;
-        let mut journal = Journal::open(journal, from.is_some())?;
-        let texts = || own.iter().map(|(_, json)| *json);
-        // A reinstallation has deleted the data of earlier runs.
-        if journal.state.id.is_empty() || reinstalled > journal.state.reinstalled {
-            // Equal inputs get equal idempotency keys on any machine, unless the user asks to send them again. Different
-            // inputs can have the same commands for a partition, so all commands count.
-            let salt = format!("{reinstalled} {:?}", from.map(|_| SystemTime::now()));
-            let id = hash(salt, self.commands.iter().map(|(_, json)| json.get()));
-            journal.state = ImportState { id, reinstalled, activation, ..ImportState::default() };
-            for (_, json) in own.iter().take_while(|(line, _)| Some(*line) < from) {
-                journal.advance(json);
-            }
-        }
+    /// Fails unless the file begins with the commands that earlier runs have sent to a cluster.
+    fn check_resumed(&self, journal: &Journal, resumption: &Resumption) -> Result<()> {
+        let CommandFile { name, pipe_hash, .. } = &self.file;
         // Only the user knows whether this is the earlier input with more lines, or a new one.
-        if journal.state.finished.is_some() && journal.state.finished != self.pipe_hash {
-            let text = format!("{} begins like the input of a finished import", self.name);
+        if journal.state.finished.is_some() && journal.state.finished != *pipe_hash {
+            let text = format!("{name} begins like the input of a finished import");
             return Err(CliError::input(text).hint(FROM_LINE_HINT));
         }
-        if !journal.matches(texts()) {
-            let sent = journal.state.done + usize::from(journal.state.pending.is_some());
+        let (sent, sent_hash) = journal.sent();
+        if matches!(resumption, Resumption::Continued { hash, .. } if hash != sent_hash) {
             let text = format!(
-                "an earlier run has sent {sent} commands of {}, and these have changed",
-                self.name
+                "an earlier run has sent {sent} commands of {name}, and these have changed"
             );
             return Err(CliError::input(text).hint(FROM_LINE_HINT));
         }
-        journal.save()?;
-        Ok(Target { journal, first_index: applied_index, connection: None, passed: 0 })
+        Ok(())
     }
 
     fn stopped_at(
@@ -244,7 +261,7 @@ impl Lines {
     ) -> CliError {
         // The flag would send its lines again.
         let same = from.map_or("the same command", |_| "the command without `--from-line`");
-        let text = format!("stopped at line {line} of {}: {}", self.name, error.message());
+        let text = format!("stopped at line {line} of {}: {}", self.file.name, error.message());
         let skip = format!("`--from-line {}`", line + 1);
         let (exit, slug) = (error.exit(), error.slug());
         if slug == Slug::OutcomeUnknown {
@@ -259,6 +276,45 @@ impl Lines {
         } else {
             CliError::new(exit, slug, text)
                 .hint(format!("{same} continues at this line, and {skip} behind it"))
+        }
+    }
+}
+
+impl Target {
+    /// Opens the journal of a cluster. It is complete once the resumption has read all commands.
+    fn open(past: Past, from: Option<usize>) -> Result<(Self, Resumption)> {
+        let Past { journal, applied_index, reinstalled, activation, .. } = past;
+        let mut journal = Journal::open(journal, from.is_some())?;
+        // A reinstallation has deleted the data of earlier runs.
+        let resumption = if journal.state.id.is_empty() || reinstalled > journal.state.reinstalled {
+            // Equal inputs get equal idempotency keys on any machine, unless the user asks to send them again.
+            let id = format!("{reinstalled} {:?}", from.map(|_| SystemTime::now()));
+            journal.state = ImportState { id, reinstalled, activation, ..ImportState::default() };
+            Resumption::New { from }
+        } else {
+            Resumption::Continued { left: journal.sent().0, hash: String::new() }
+        };
+        Ok((Self { journal, first_index: applied_index, connection: None, passed: 0 }, resumption))
+    }
+}
+
+impl Resumption {
+    /// Takes the next command of the file. `is_own` is true if it goes to the cluster of this journal.
+    fn read(&mut self, command: &CommandLine, is_own: bool, journal: &mut Journal) {
+        let json = command.json.get();
+        match self {
+            Self::New { from } => {
+                // Different inputs can have the same commands for a partition, so all commands count.
+                journal.state.id = chained(&journal.state.id, json);
+                if is_own && Some(command.number) < *from {
+                    journal.advance(json);
+                }
+            }
+            Self::Continued { left: left @ 1.., hash } if is_own => {
+                *left -= 1;
+                *hash = chained(hash, json);
+            }
+            Self::Continued { .. } => {}
         }
     }
 }
@@ -340,10 +396,6 @@ async fn send(
         }
         sleep(RETRY_PAUSE).await;
     }
-}
-
-fn hash<'a>(salt: String, commands: impl Iterator<Item = &'a str>) -> String {
-    commands.fold(salt, |hash, command| chained(&hash, command))
 }
 
 fn state_directory() -> Result<PathBuf> {

@@ -26,7 +26,7 @@ impl<'a> Seed<'a> {
                     file.display()
                 )));
             }
-            Lines::read(file)?;
+            Lines::read(file, false)?;
         }
         if !node_directory(data, 1).exists() {
             seed.mark_data_as_new()?;
@@ -42,7 +42,7 @@ impl<'a> Seed<'a> {
     /// Sends the commands that new data still lacks. Cancel-safe.
     pub(super) async fn apply(&self, options: &GlobalArgs) -> Result<()> {
         let Some(file) = self.file.filter(|_| self.directory.exists()) else { return Ok(()) };
-        let lines = Lines::read(file)?;
+        let lines = Lines::read(file, false)?;
         let output = Box::pin(lines.import(None, Some(&self.directory), options)).await.map_err(|error| {
             error.hint("correct this; the next start or deployment continues the seed, and new data begins it again")
         })?;

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use bytes::Bytes;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Request, StatusCode, Uri};
@@ -58,12 +58,36 @@ pub(super) fn parse_url(text: &str) -> Result<Uri, String> {
     }
 }
 
-fn parse_secrets(text: &str) -> Option<Vec<hmac::Key>> {
-    let parse = |secret: &str| {
-        let bytes = STANDARD.decode(secret.strip_prefix("whsec_").unwrap_or(secret)).ok()?;
-        (bytes.len() >= SECRET_BYTES_MIN).then(|| hmac::Key::new(hmac::HMAC_SHA256, &bytes))
+/// The errors lack the secrets.
+fn parse_secrets(text: &str) -> Result<Vec<hmac::Key>, String> {
+    let secrets: Vec<_> = text.split_whitespace().collect();
+    if secrets.is_empty() {
+        return Err(format!("--post needs a secret in {SECRET_VARIABLE}"));
+    }
+    // Each line would be a secret of its own, and none of them the receiver's.
+    let is_wrapped = |line: &str| {
+        matches!(line.trim().trim_start_matches("whsec_").len(), 64 | 76)
+            && !line.contains(['=', ' '])
     };
-    text.split_whitespace().map(parse).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())
+    let mut lines = text.trim().lines();
+    if lines.next().is_some_and(is_wrapped) && lines.any(|line| !line.trim().starts_with("whsec_"))
+    {
+        return Err(format!("a line break splits the secret in {SECRET_VARIABLE}: remove it"));
+    }
+    let keys = secrets.into_iter().map(parse_secret).collect::<Result<_, _>>();
+    keys.map_err(|cause| format!("a secret in {SECRET_VARIABLE} {cause}"))
+}
+
+fn parse_secret(secret: &str) -> Result<hmac::Key, String> {
+    if secret.starts_with(['"', '\'']) {
+        return Err("has quotes around it".to_owned());
+    }
+    let text = secret.strip_prefix("whsec_").unwrap_or(secret).trim_end_matches('=');
+    let bytes = STANDARD_NO_PAD.decode(text).map_err(|_| "is not base64")?;
+    if bytes.len() < SECRET_BYTES_MIN {
+        return Err(format!("has only {} bytes", bytes.len()));
+    }
+    Ok(hmac::Key::new(hmac::HMAC_SHA256, &bytes))
 }
 
 /// Reads the values of `--header`. The errors lack the values, which may be secret.
@@ -117,9 +141,9 @@ fn signatures(secrets: &[hmac::Key], id: &str, time: u64, body: &str) -> String 
 impl Webhook {
     pub(super) fn new(url: Uri, headers: &[String]) -> Result<Self> {
         let headers = read_headers(headers)?;
-        let secrets = std::env::var(SECRET_VARIABLE).ok().and_then(|text| parse_secrets(&text));
-        let secrets = secrets.ok_or_else(|| {
-            CliError::input(format!("--post needs a secret in {SECRET_VARIABLE}")).hint(format!(
+        let secrets = std::env::var(SECRET_VARIABLE).unwrap_or_default();
+        let secrets = parse_secrets(&secrets).map_err(|cause| {
+            CliError::input(cause).hint(format!(
                 "it has at least {SECRET_BYTES_MIN} bytes in base64: whsec_$(openssl rand -base64 32)"
             ))
         })?;
@@ -230,9 +254,18 @@ mod tests {
 
     #[test]
     fn weak_secrets_and_other_addresses_are_refused() {
-        for secret in ["", "whsec_", "whsec_c2hvcnQ=", "not base64"] {
-            assert!(parse_secrets(secret).is_none(), "{secret}");
+        let wrapped = format!("whsec_{}\n{}==", "A".repeat(64), "A".repeat(22));
+        for (secret, cause) in [
+            ("", "needs a secret"),
+            ("whsec_", "has only 0 bytes"),
+            ("whsec_c2hvcnQ=", "has only 5 bytes"),
+            ("no-base64", "is not base64"),
+            ("'whsec_c2hvcnQ='", "has quotes"),
+            (&wrapped, "a line break splits"),
+        ] {
+            assert!(parse_secrets(secret).unwrap_err().contains(cause), "{secret}");
         }
+        assert!(parse_secrets(&"A".repeat(43)).is_ok(), "padding is optional");
         for url in ["localhost/hook", "/hook", "ftp://localhost", "https://ann:secret@localhost"] {
             assert!(parse_url(url).is_err(), "{url}");
         }

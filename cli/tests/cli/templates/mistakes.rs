@@ -1,0 +1,70 @@
+//! A mistake that fails in `cargo test` fails in the built module too.
+
+use std::fs;
+
+use quorate_sim::Sim;
+
+use super::{CRATE, CrateDir, quorate, succeeded, target_dir};
+
+const SOURCE: &str = r#"
+use quorate_guest::prelude::*;
+
+const FUNDS: Item<u64> = Item::new("funds");
+const FEES: Item<u64> = Item::new("fees");
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Order {
+    amount: u64,
+}
+
+pub struct Bank;
+
+#[module(collections(FUNDS))]
+impl Bank {
+    #[command(transparent)]
+    fn withdraw(cx: &mut Context<Self>, order: Order) -> Result<()> {
+        debug_assert!(order.amount > 0, "nothing to withdraw");
+        FUNDS.set(cx, &(5 - order.amount - 1))
+    }
+
+    #[command]
+    fn charge(cx: &mut Context<Self>) -> Result<()> {
+        FEES.set(cx, &1)
+    }
+}
+"#;
+
+#[test]
+#[ignore = "soak"]
+fn built_module_has_the_checks_of_its_tests() {
+    let dir = CrateDir::create("empty");
+    let build = |source: &str| {
+        fs::write(dir.folder.join("src/lib.rs"), source).unwrap();
+        quorate(&dir.folder, &["module", "build", "--offline"])
+    };
+    // A project of 0.1.3 lacks this line.
+    let manifest = dir.folder.join("Cargo.toml");
+    let older = fs::read_to_string(&manifest).unwrap().replace("overflow-checks = true\n", "");
+    fs::write(manifest, older).unwrap();
+
+    succeeded("quorate module build", &build(SOURCE));
+    let mut sim =
+        Sim::code(&fs::read(target_dir().join(format!("{CRATE}.wasm"))).unwrap()).unwrap();
+    let session = sim.session(&[]);
+    for (command, cause) in [
+        (r#"{"withdraw":{"amount":5}}"#, "attempt to subtract with overflow"),
+        (r#"{"withdraw":{"amount":0}}"#, "nothing to withdraw"),
+        (r#"{"withdraw":{"amount":1,"fee":1}}"#, "unknown field `fee`"),
+        (r#""charge""#, r#"add the collection "fees""#),
+    ] {
+        let failure = sim.call_bytes(session, command.as_bytes()).unwrap_err().to_string();
+        assert!(failure.contains(cause), "{failure}");
+    }
+    assert!(sim.state().is_empty());
+    sim.call_bytes(session, br#"{"withdraw":{"amount":4}}"#).unwrap();
+
+    let doubled =
+        build(&SOURCE.replace("\"fees\"", "\"funds\"").replace("(FUNDS)", "(FUNDS, FEES)"));
+    let errors = String::from_utf8_lossy(&doubled.stderr);
+    assert!(!doubled.status.success() && errors.contains("have the name `funds`"), "{errors}");
+}
