@@ -1,20 +1,35 @@
 //! Connections to a running cluster: the admin API, and sessions.
 
+#[path = "../operator/src/admin_api.rs"]
 pub(crate) mod admin_api;
+#[path = "../operator/src/any_node.rs"]
 pub(crate) mod any_node;
 pub(crate) mod call;
+#[path = "../operator/src/credentials.rs"]
 pub(crate) mod credentials;
+#[path = "../operator/src/deployment.rs"]
 pub(crate) mod deployment;
+#[path = "../operator/src/deployment/watch.rs"]
 pub(crate) mod deployment_progress;
+#[path = "../operator/src/http.rs"]
 pub(crate) mod http;
+#[path = "../operator/src/identity.rs"]
 pub(crate) mod identity;
+#[path = "../operator/src/keyed.rs"]
 pub(crate) mod keyed;
+#[path = "../operator/src/leader.rs"]
 pub(crate) mod leader;
+#[path = "../operator/src/partitions.rs"]
 pub(crate) mod partitions;
+#[path = "../operator/src/place.rs"]
 pub(crate) mod place;
+#[path = "../operator/src/session.rs"]
 pub(crate) mod session;
+#[path = "../operator/src/survey.rs"]
 pub(crate) mod survey;
+#[path = "../operator/src/discovery.rs"]
 pub(crate) mod topology;
+#[path = "../operator/src/tunnel.rs"]
 pub(crate) mod via;
 
 use crate::error::{CliError, Result};

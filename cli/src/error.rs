@@ -1,5 +1,6 @@
 //! Errors for users: a stable slug, a message, the place of the mistake, and a hint.
 
+#[path = "../operator/src/slug.rs"]
 mod slug;
 
 use std::io::{self, Write as _};

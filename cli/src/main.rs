@@ -7,6 +7,7 @@ mod command_line;
 mod commands;
 mod compat;
 mod error;
+#[path = "../operator/src/exit_code.rs"]
 mod exit_code;
 mod keys;
 mod library;

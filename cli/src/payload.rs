@@ -2,6 +2,7 @@
 //! as bytes.
 
 pub(crate) mod by_name;
+#[path = "../operator/src/converter.rs"]
 pub(crate) mod converter;
 
 use std::path::{Path, PathBuf};

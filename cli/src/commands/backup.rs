@@ -6,6 +6,7 @@ mod extract;
 mod history;
 mod list;
 pub(crate) mod location;
+#[path = "../../operator/src/backup/nodes.rs"]
 pub(crate) mod nodes;
 mod replay;
 mod report;

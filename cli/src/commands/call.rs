@@ -1,8 +1,12 @@
 //! `quorate call`: sends a command to the module.
 
+#[path = "../../operator/src/import/file.rs"]
 mod file;
+#[path = "../../operator/src/import/journal.rs"]
 mod journal;
+#[path = "../../operator/src/import.rs"]
 pub(crate) mod lines;
+#[path = "../../operator/src/import/mistakes.rs"]
 mod mistakes;
 
 use std::path::PathBuf;

@@ -1,5 +1,6 @@
 //! `quorate relay`: carries the messages between the services of a file.
 
+#[path = "../../operator/src/relay.rs"]
 pub(crate) mod carrier;
 mod status;
 

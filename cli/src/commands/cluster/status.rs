@@ -1,6 +1,8 @@
 //! `quorate cluster status`: shows the status of every node, and judges the cluster.
 
+#[path = "../../../operator/src/health/backup.rs"]
 mod backup;
+#[path = "../../../operator/src/health/service.rs"]
 mod service;
 
 use std::time::Duration;
