@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::calls;
 use crate::cluster::Cluster;
-use crate::gathered::RUNNING_CALLS_MAX;
+use crate::batch::RUNNING_CALLS_MAX;
 use crate::limits::{ApiLimits, Counted};
 use crate::link::LeaderLink;
 use crate::problem::Problem;

@@ -20,7 +20,7 @@ use quorate_runtime::drive::Driver;
 use crate::api::{Api, StartedApi};
 use crate::attempts::Attempts;
 use crate::cluster::Cluster;
-use crate::gathered::Reserved;
+use crate::batch::Reserved;
 use crate::link::LeaderAnswer;
 use crate::payloads::{RequestError, RequestJson};
 use crate::problem::{Applied, EarlierSender, Problem};

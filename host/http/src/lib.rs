@@ -9,10 +9,10 @@
 
 mod api;
 mod attempts;
+mod batch;
 mod calls;
 mod cluster;
 pub mod cors;
-mod gathered;
 mod limits;
 mod link;
 mod live;

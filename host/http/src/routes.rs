@@ -23,7 +23,7 @@ use crate::problem::{Applied, EarlierSender, Problem};
 use crate::sender::Sender;
 use crate::server::{Handler, Place, REQUEST_TIME_MAX};
 use crate::users::Use;
-use crate::{calls, cors, gathered, live, schema, sequences, streams, visitors};
+use crate::{batch, calls, cors, live, schema, sequences, streams, visitors};
 
 /// Replaces the rest of a request's time when the node stops. The server waits a little longer.
 pub(crate) const STOP_TIME_MAX: Duration = Duration::from_millis(2500);
@@ -297,7 +297,7 @@ async fn route(
     match route {
         Route::Call => respond(calls::call(api, request, None).await?, reserved),
         Route::Query => respond(calls::query(api, request).await?, reserved),
-        Route::Calls => Box::pin(gathered::run(api, request, reserved)).await,
+        Route::Calls => Box::pin(batch::run(api, request, reserved)).await,
         Route::Live => Box::pin(live::open(Arc::clone(api), request)).await,
         Route::Stream => Box::pin(streams::open(Arc::clone(api), request)).await,
         Route::Ack => Ok(streams::acknowledge(api, request.body)?.into_response()),

@@ -1,6 +1,6 @@
 //! Accepts HTTP connections and serves them, within limits.
 
-mod places;
+mod permits;
 mod tunnel;
 
 use std::io;
@@ -29,8 +29,8 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-pub use self::places::Place;
-use self::places::Places;
+pub use self::permits::Place;
+use self::permits::Places;
 pub use self::tunnel::{TUNNEL_PROTOCOL, Tunnel};
 
 /// Time for the head of a request, including the idle time before it.
