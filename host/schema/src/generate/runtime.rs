@@ -13,13 +13,13 @@ macro_rules! parts {
 
 // The top level of a part may use only earlier parts.
 const TYPESCRIPT: &[&str] = parts!("typescript":
-    "client.ts", "errors.ts", "link.ts", "retries.ts", "gathering.ts", "live.ts", "streams.ts", "shapes.ts", "environment.ts",
+    "client.ts", "errors.ts", "link.ts", "retries.ts", "batching.ts", "live.ts", "streams.ts", "shapes.ts", "platform.ts",
     "live-stream.ts", "dates.ts", "live-pages.ts", "store.ts", "work.ts", "partitions.ts",
     "call-request.ts", "tokens.ts"
 );
 const PYTHON: &[&str] = parts!("python":
-    "client.py", "errors.py", "link.py", "live.py", "streams.py", "shapes.py", "environment.py",
-    "sequences.py", "blocking_io.py", "async_io.py", "gathering.py", "dates.py", "work.py", "partitions.py",
+    "client.py", "errors.py", "link.py", "live.py", "streams.py", "shapes.py", "tls.py",
+    "sequences.py", "blocking_io.py", "async_io.py", "batching.py", "dates.py", "work.py", "partitions.py",
     "tokens.py"
 );
 const FUTURE: &str = "from __future__ import annotations";

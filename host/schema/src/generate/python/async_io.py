@@ -11,9 +11,9 @@ import urllib.parse
 from collections import abc
 from typing import Any, Generic, Self, cast
 
-from .environment import _TlsContext
+from .tls import _TlsContext
 from .errors import _CONNECTION_ERRORS, QuorateError
-from .gathering import _gather
+from .batching import _gather
 from .link import _IDLE_CONNECTIONS_MAX, _Call, _HttpRequest, _Link
 from .live import _PAUSE_AFTER_ERROR, _LiveQuery
 from .streams import SILENCE_MAX, _EventParser, _request_of, _Result

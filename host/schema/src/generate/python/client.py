@@ -24,9 +24,9 @@ from .blocking_io import (
     _Requests,
     _requests,
 )
-from .environment import _TlsContext
+from .tls import _TlsContext
 from .errors import QuorateError
-from .gathering import _gather
+from .batching import _gather
 from .link import _Link, _Token
 from .live import _LiveQuery
 from .partitions import _partition_needed, _places, _route

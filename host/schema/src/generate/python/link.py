@@ -25,7 +25,7 @@ from collections import abc
 from typing import Any
 
 from .blocking_io import _close_in_process
-from .environment import _TlsContext
+from .tls import _TlsContext
 from .errors import QuorateError, _error_of, _NotSentError, _OverdueError
 from .shapes import ABSENT, _sent
 from .streams import SILENCE_MAX

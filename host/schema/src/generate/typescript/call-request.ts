@@ -11,7 +11,7 @@ import {
   QuorateError,
   silenceFailure,
 } from "./errors.ts";
-import type { QueuedCall } from "./gathering.ts";
+import type { QueuedCall } from "./batching.ts";
 import type { ClusterLink } from "./link.ts";
 import { growingPatience, PATIENCE } from "./retries.ts";
 import { SILENCE_MAX } from "./streams.ts";

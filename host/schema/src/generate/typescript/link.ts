@@ -15,7 +15,7 @@ import {
   randomDigits,
   reservePageConnection,
   sleep,
-} from "./environment.ts";
+} from "./platform.ts";
 import {
   AttemptFailure,
   connectionFailure,
@@ -23,7 +23,7 @@ import {
   QuorateError,
   silenceFailure,
 } from "./errors.ts";
-import { CallQueue } from "./gathering.ts";
+import { CallQueue } from "./batching.ts";
 import { CallRetries, growingPatience, RequestPatience, TIMEOUT } from "./retries.ts";
 import { decode, encode, parse, SHAPES, shapeOf } from "./shapes.ts";
 import { type EventSocket, SILENCE_MAX, serverSentEvents } from "./streams.ts";

@@ -14,7 +14,7 @@
 // request has answered yet are then *suspects*. Each further request has only half of them, until a
 // single one is left, and that query fails.
 
-import { sleep } from "./environment.ts";
+import { sleep } from "./platform.ts";
 import { AttemptFailure, connectionFailure, finalError, problem, QuorateError } from "./errors.ts";
 import type { LiveConnection, LiveSubscription } from "./live.ts";
 import { isObject, parse } from "./shapes.ts";

@@ -1,7 +1,7 @@
 // JSON with exact numbers. `JSON.parse` and `JSON.stringify` would round integers above 2^53.
 
 import { dateOf, isInteger, microsOf } from "./dates.ts";
-import { randomDigits } from "./environment.ts";
+import { randomDigits } from "./platform.ts";
 import { ADVICE, QuorateError } from "./errors.ts";
 
 /** A type of the module, as far as it tells integers from floats. `wide` may exceed 2^53. */

@@ -12,7 +12,7 @@
 // to this session, the attempt is *lost*, and sends nothing more. A worker that is *stopping*
 // finishes the handlers that run, and gives all other jobs back by closing its session.
 
-import { aborted, randomDigits, sleep } from "./environment.ts";
+import { aborted, randomDigits, sleep } from "./platform.ts";
 import { QuorateError } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import { decode, parse, shapeOf } from "./shapes.ts";

@@ -9,7 +9,7 @@
 // also have idempotency keys until the cluster is known to take numbers.
 
 import { CallRequest, type CallResult, type RequestOwner } from "./call-request.ts";
-import { randomDigits } from "./environment.ts";
+import { randomDigits } from "./platform.ts";
 import { AttemptFailure } from "./errors.ts";
 import type { ClusterLink } from "./link.ts";
 import type { CallRetries } from "./retries.ts";
