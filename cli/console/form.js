@@ -72,6 +72,6 @@ export function fieldsOf(schema, { name, content, isWrapped }, order, show) {
     show(isWrapped ? object([[name, whole]]) : (whole ?? "null"));
   };
   changed();
-  const elements = fields.flatMap((it) => it.elements);
+  const elements = fields.flatMap((field) => field.elements);
   return create("div", { class: "fields", oninput: changed }, elements);
 }

@@ -4,14 +4,14 @@ import { chosenCluster, getClusters } from "./api.js";
 import { create } from "./elements.js";
 
 /**
- * Shows a menu in place of the name of the cluster, if the console has several.
+ * Replaces the cluster's name with a menu, if the console can show several clusters.
  * @param {HTMLElement} name
  */
 export async function offerClusters(name) {
-  // The verdict reports a console that does not answer.
+  // A failure needs no message here: verdict.js reports a console that does not answer.
   const names = await getClusters().catch(() => []);
   if (names.length < 2) return;
-  const options = names.map((it) => create("option", {}, it));
+  const options = names.map((cluster) => create("option", {}, cluster));
   const menu = create("select", { "aria-label": "Service", autocomplete: "off" }, options);
   const shown = chosenCluster ?? names[0];
   menu.value = shown;
@@ -19,7 +19,7 @@ export async function offerClusters(name) {
     const address = new URL(location.href);
     if (menu.selectedIndex === 0) address.searchParams.delete("cluster");
     else address.searchParams.set("cluster", menu.value);
-    // The browser may keep this page as it is, for the button Back.
+    // The Back button may restore this page as it is, so its menu must show this page's cluster again.
     menu.value = shown;
     location.assign(address);
   };

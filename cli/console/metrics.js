@@ -52,17 +52,20 @@ export function sum(all, name, filter = () => true) {
 export function quantile(share, all, name, filter = () => true) {
   /** @type {Map<number, number>} */
   const buckets = new Map();
-  for (const { labels, value } of all.filter((it) => it.name === `${name}_bucket` && filter(it.labels))) {
+  for (const { name: seriesName, labels, value } of all) {
+    if (seriesName !== `${name}_bucket` || !filter(labels)) continue;
     const limit = labels.le === "+Inf" ? Infinity : 1000 * Number(labels.le);
     buckets.set(limit, (buckets.get(limit) ?? 0) + value);
   }
   const rank = share * (buckets.get(Infinity) ?? 0);
   if (rank === 0) return null;
-  let [lower, below] = [0, 0];
+  let lower = 0;
+  let below = 0;
   for (const [limit, events] of [...buckets].sort(([a], [b]) => a - b)) {
     if (limit === Infinity) break;
     if (events >= rank) return lower + ((limit - lower) * (rank - below)) / (events - below);
-    [lower, below] = [limit, events];
+    lower = limit;
+    below = events;
   }
   return lower;
 }

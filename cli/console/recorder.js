@@ -1,4 +1,5 @@
-// Measurements and events since the page was opened. Nodes keep no history. A reload keeps this one.
+// Measurements and events since the page was opened. Nodes keep no history, so the page records its own. It survives
+// a reload, in the tab's session storage.
 
 /** @import { Cluster } from "./cluster.js" */
 /** @import { Tone } from "./elements.js" */
@@ -13,6 +14,7 @@ const KEPT_MS = 30 * 60_000;
 const RECENT_MS = 60_000;
 const EVENTS_MAX = 100;
 const STORAGE_KEY = `recorder ${secret} ${chosenCluster}`;
+const START_TIME = "process_start_time_seconds";
 /** Outcomes of requests that have reached the module. */
 const EXECUTED = ["applied", "answered", "application-error", "trapped"];
 
@@ -29,7 +31,7 @@ export class Recorder {
   #latest = new Map();
   /** @type {Map<string, string>} The last statement about each subject of events. */
   #statements = new Map();
-  /** @type {Map<string, number>} */
+  /** @type {Map<string, number>} The last uptime of each node. A smaller one shows a restart. */
   #uptimes = new Map();
   /** @type {{ time: number, seconds: number, growth: Series[] }[]} The growth of the series of functions. */
   #recent = [];
@@ -89,6 +91,7 @@ export class Recorder {
   }
 
   /**
+   * Records the current statement about a subject, and adds an event if it has changed.
    * @param {string} subject
    * @param {Tone} tone
    * @param {string} text
@@ -113,21 +116,24 @@ export class Recorder {
    */
   async measure(cluster) {
     const latest = new Map();
-    /** @type {Map<string, Series[]>} */
+    /** @type {Map<string, Series[]>} The growth per second of all series, for each node. */
     const growth = new Map();
-    /** @type {Series[]} */
+    /** @type {Series[]} The growth of the series of functions since the last sample. */
     const calls = [];
     /** @param {{ id: string }} node */
     const ask = async ({ id }) => {
       const text = await getFromNode(id, "/metrics").catch(() => null);
       if (text === null) return;
-      const [now, before] = [{ time: Date.now(), metrics: parse(text) }, this.#latest.get(id)];
+      const now = { time: Date.now(), metrics: parse(text) };
       latest.set(id, now);
-      const start = "process_start_time_seconds";
-      if (before && now.time > before.time && this.gauge(id, start) === sum(now.metrics.values(), start)) {
-        growth.set(id, rates(now.metrics, before.metrics, (now.time - before.time) / 1000));
-        calls.push(...rates(now.metrics, before.metrics, 1).filter((it) => it.value > 0 && isOfFunction(it)));
-      }
+      const before = this.#latest.get(id);
+      if (!before || now.time <= before.time) return;
+      // A restart resets the counters, so the difference would mean nothing.
+      const hasRestarted = this.gauge(id, START_TIME) !== sum(now.metrics.values(), START_TIME);
+      if (hasRestarted) return;
+      growth.set(id, rates(now.metrics, before.metrics, (now.time - before.time) / 1000));
+      const differences = rates(now.metrics, before.metrics, 1);
+      calls.push(...differences.filter((series) => series.value > 0 && isOfFunction(series)));
     };
     await Promise.all(cluster.nodes.filter((node) => node.status).map(ask));
     this.#latest = latest;

@@ -41,7 +41,7 @@ export function variants(schema, kind) {
     if (words.length > 0)
       return words.map((name) => ({ name, description, returns, content: null, isWrapped: false }));
     const properties = Object.entries(choice.properties ?? {});
-    const tag = properties.map(([, it]) => it.const).find((value) => typeof value === "string");
+    const tag = properties.map(([, property]) => property.const).find((value) => typeof value === "string");
     if (choices && properties.length === 1 && tag === undefined) {
       const [[name, content]] = properties;
       return [{ name, description, returns, content: resolve(schema, content), isWrapped: true }];

@@ -21,14 +21,17 @@ import {
 } from "./project.mjs";
 import { buildTests, TEST_NAME, TEST_OUTPUT } from "./tests.mjs";
 
-/** The second one checks the module's code without the types of Node.js. A project may lack it. */
-const TSCONFIGS = ["tsconfig.json", "src/tsconfig.json"];
+const TSCONFIG = "tsconfig.json";
+/** Checks the module's code without the types of Node.js. A project may lack this file. */
+const MODULE_TSCONFIG = "src/tsconfig.json";
+/** The directory with further modules that only tests use. */
 const TEST_MODULES = "tests/modules";
 
 // Node.js would optimise the runtime, which takes longer than the whole snapshot.
 setFlagsFromString("--no-wasm-tier-up --no-wasm-dynamic-tiering");
 
 const [outputDirectory, mode] = process.argv.slice(2);
+const withTests = mode === "--tests";
 
 /** Runs tsc. Returns its messages if it fails. @type {(tsconfig: string) => Promise<string | undefined>} */
 function runTsc(tsconfig) {
@@ -45,9 +48,12 @@ function runTsc(tsconfig) {
   });
 }
 
+/** Returns the messages of the first run of tsc that fails, if any. */
 async function checkTypes() {
-  const tsconfigs = TSCONFIGS.filter((path, at) => at === 0 || existsSync(path));
-  return (await Promise.all(tsconfigs.map(runTsc))).find((messages) => messages !== undefined);
+  const tsconfigs = [TSCONFIG];
+  if (existsSync(MODULE_TSCONFIG)) tsconfigs.push(MODULE_TSCONFIG);
+  const results = await Promise.all(tsconfigs.map(runTsc));
+  return results.find((messages) => messages !== undefined);
 }
 
 /**
@@ -64,17 +70,27 @@ async function writeModule(main, target, project) {
   return { file, target, ...description };
 }
 
-/** @param {import("./project.mjs").Project} project */
+/** Returns the names of the files in `TEST_MODULES` that are modules. */
+function findTestModules() {
+  if (!existsSync(TEST_MODULES)) return [];
+  const names = readdirSync(TEST_MODULES).sort();
+  return names.filter((name) => /^[^.].*\.ts$/.test(name) && !TEST_NAME.test(name));
+}
+
+/**
+ * Builds the main module. With `--tests`, also builds the tests and their modules.
+ *
+ * @param {import("./project.mjs").Project} project
+ */
 async function buildFiles(project) {
   const hasMain = existsSync(project.main);
-  const names = mode === "--tests" && existsSync(TEST_MODULES) ? readdirSync(TEST_MODULES).sort() : [];
-  const testModules = names.filter((name) => /^[^.].*\.ts$/.test(name) && !TEST_NAME.test(name));
+  const testModules = withTests ? findTestModules() : [];
   if (!hasMain && testModules.length === 0) {
     const hint = `"main" of package.json names the module's file; \`quorate new DIR --language ts\` creates a project`;
     throw new BuildError("no-module-crate", `there is no file ${project.main}`, hint);
   }
   const main = hasMain ? await writeModule(project.main, `target/${project.name}.wasm`, project) : null;
-  if (mode !== "--tests") return { main, clients: project.clients, worker: project.worker };
+  if (!withTests) return { main, clients: project.clients, worker: project.worker };
 
   rmSync(TEST_OUTPUT, { recursive: true, force: true });
   const others = [];
@@ -85,6 +101,13 @@ async function buildFiles(project) {
   return { main, others, tests: await buildTests(project.tests) };
 }
 
+/** Returns true if errors of tsc cannot explain this failure, but would only hide it. @param {unknown} error */
+function isSetupError(error) {
+  if (error instanceof EncodingError) return true;
+  return !(error instanceof BuildError && error.slug === "build-failed");
+}
+
+/** Checks the types and builds the files at the same time. */
 async function build() {
   if (Number.parseInt(process.versions.node, 10) < NODE_VERSION_MIN) {
     const hint = `install Node.js ${NODE_VERSION_MIN} or later`;
@@ -93,11 +116,9 @@ async function build() {
   const project = readPackage();
   const [types, files] = await Promise.allSettled([checkTypes(), buildFiles(project)]);
   if (types.status === "rejected") throw types.reason;
-  const isSetUp =
-    files.status === "fulfilled" ||
-    (files.reason?.slug === "build-failed" && !(files.reason instanceof EncodingError));
-  // A wrong type often explains an exception in top-level code.
-  if (types.value !== undefined && isSetUp) {
+  if (files.status === "rejected" && isSetupError(files.reason)) throw files.reason;
+  // Type errors come before other failures, because they often explain an exception in top-level code.
+  if (types.value !== undefined) {
     process.stderr.write(types.value);
     throw new BuildError("build-failed", `tsc has found errors in ${project.name}`, SEE_ABOVE);
   }

@@ -16,7 +16,7 @@ after(() => rmSync(scratch, { recursive: true }));
 const moduleWith = (code) =>
   `import { defineModule } from "quorate";\n${code}\nexport default defineModule({});`;
 
-/** @type {(directory: string, ...args: string[]) => string} */
+/** Runs Node.js, and returns all that it prints. @type {(directory: string, ...args: string[]) => string} */
 function node(directory, ...args) {
   // With this variable, a nested `node --test` would run nothing.
   const env = { ...process.env, NODE_TEST_CONTEXT: undefined };
@@ -53,7 +53,8 @@ test("tsc refuses the globals of Node.js in src/, and knows those of a module", 
   const code =
     "export const f = () => [fetch, new URL('a').host, structuredClone(new TextEncoder()), process];";
   const { built, text } = build({ "src/module.ts": moduleWith(code) });
-  assert.deepEqual([built, text.match(/(?<=Cannot find name ')\w+/g)], [undefined, ["fetch", "process"]]);
+  assert.equal(built, undefined);
+  assert.deepEqual(text.match(/(?<=Cannot find name ')\w+/g), ["fetch", "process"]);
 });
 
 test("missing global is named, unless the code tests for it or has its own", () => {
@@ -100,6 +101,7 @@ test("package has a fixed time and seed while it loads, but not for the author's
     "node_modules/new/index.js": `export { stamp };\n${stamp}`,
   };
   const { text } = build(files);
+  // Both packages print the time 0, and different random numbers.
   assert.match(text, /^0 (0\.\d+)\n0 (?!\1)0\.\d+\n/);
   assert.match(text, /node_modules\/new\/index.js:2: the time exists only .*; called from src\/uses.js:2$/m);
   assert.equal(build(files).text, text);
@@ -118,11 +120,13 @@ test("package that needs Node.js is built from its files for browsers", () => {
 test("source file must be UTF-8", () => {
   const source = moduleWith("console.log(`café\nb`.length);");
   assert.equal(build({ "src/module.ts": `\ufeff${source.replaceAll("\n", "\r\n")}` }).text, "6\n");
-  for (const [bytes, line] of /** @type {const} */ ([
-    [Buffer.from(source, "latin1"), 2],
-    [Buffer.from(`\ufeff${source}`, "utf16le"), 1],
-    [Buffer.from(moduleWith(""), "utf16le").swap16(), 1],
-  ])) {
+  const cases = [
+    { bytes: Buffer.from(source, "latin1"), line: 2 },
+    { bytes: Buffer.from(`\ufeff${source}`, "utf16le"), line: 1 },
+    // UTF-16, big-endian, without a byte order mark.
+    { bytes: Buffer.from(moduleWith(""), "utf16le").swap16(), line: 1 },
+  ];
+  for (const { bytes, line } of cases) {
     assert.match(build({ "src/module.ts": bytes }).text, new RegExp(`^src/module.ts:${line}: .* not UTF-8`));
   }
 });
@@ -136,13 +140,21 @@ test("module has the name of its package without the scope, or the name of the s
 });
 
 test("every test file runs, or is named", () => {
-  const running = ["src/a.test.ts", "tests/[id].test.ts", "tests/a.spec.ts", "tests/a.test.js"];
-  running.push("tests/a.test.ts", "tests/a.test.tsx", "tests/orders/a.test.mts");
+  const running = [
+    "src/a.test.ts",
+    "tests/[id].test.ts",
+    "tests/a.spec.ts",
+    "tests/a.test.js",
+    "tests/a.test.ts",
+    "tests/a.test.tsx",
+    "tests/orders/a.test.mts",
+  ];
   /** @param {string} name */
   const testOf = (name) => `import { test } from "node:test"; test(${JSON.stringify(name)}, () => {});`;
   const { directory, built, text } = build(
     {
       ...Object.fromEntries(running.map((path) => [path, testOf(path)])),
+      // This test takes its name, "for-node!", from a package that needs Node.js and from one that needs a bundler.
       "tests/z.test.cjs": `require("./shared.ts"); require("node:test")(require("for-node") + require("for-bundlers").b);`,
       "tests/shared.ts": 'import "node:test";',
       "tests/refund_test.ts": testOf("misnamed"),

@@ -6,26 +6,30 @@ import { BuildError, checkEncoding, installed, originOf, projectRequire, SEE_ABO
 
 /** @typedef {import("esbuild").BuildOptions} Options */
 
-/** @returns {typeof import("esbuild")} */
+const SHOWN_ERRORS_MAX = 6;
+
+/** Loads the project's own esbuild. @returns {typeof import("esbuild")} */
 const esbuild = () => projectRequire(installed("esbuild"));
 
 /**
- * Gives the packages of a workspace the project's library, which only the project's tsconfig.json names.
+ * Resolves each import of "quorate" as if it came from the project's directory. Only the project's tsconfig.json
+ * says where the library is, so other packages of a workspace would not find it.
  *
  * @type {import("esbuild").Plugin}
  */
 const oneLibrary = {
   name: "library",
   setup(build) {
-    const resolveDir = resolve();
-    build.onResolve({ filter: /^quorate(\/|$)/ }, ({ path, kind, resolveDir: from }) =>
-      from === resolveDir ? undefined : build.resolve(path, { kind, resolveDir }),
-    );
+    const projectDirectory = resolve();
+    build.onResolve({ filter: /^quorate(\/|$)/ }, ({ path, kind, resolveDir }) => {
+      if (resolveDir === projectDirectory) return undefined;
+      return build.resolve(path, { kind, resolveDir: projectDirectory });
+    });
   },
 };
 
 /**
- * Bundles, and prints nothing.
+ * Bundles, and prints nothing. After a failure, the result has errors and no `metafile`.
  *
  * @param {Options} options
  * @returns {Promise<Partial<import("esbuild").BuildResult> & Pick<import("esbuild").BuildResult, "errors" | "warnings">>}
@@ -50,20 +54,29 @@ export async function tryBundle({ plugins = [], ...options }) {
 /** Bundles, prints the messages, and throws after an error. @param {Options} options */
 export async function bundle(options) {
   const { errors, warnings, metafile, outputFiles = [] } = await tryBundle(options);
-  const files = [...Object.keys(metafile?.inputs ?? {}), ...errors.map((it) => it.location?.file ?? "")];
-  for (const path of files) if (originOf(path) !== "package") checkEncoding(path);
+  const inputs = Object.keys(metafile?.inputs ?? {});
+  const filesWithErrors = errors.map((error) => error.location?.file ?? "");
+  for (const path of [...inputs, ...filesWithErrors]) {
+    if (originOf(path) !== "package") checkEncoding(path);
+  }
+  const shownErrors = errors.slice(0, SHOWN_ERRORS_MAX).map(explainNodeImport);
   const color = process.stderr.isTTY === true;
   const messages = [
     ...(await esbuild().formatMessages(warnings, { kind: "warning", color })),
-    ...(await esbuild().formatMessages(errors.slice(0, 6).map(explain), { kind: "error", color })),
+    ...(await esbuild().formatMessages(shownErrors, { kind: "error", color })),
   ];
   process.stderr.write(messages.join(""));
   if (!metafile) throw new BuildError("build-failed", "esbuild cannot bundle the code", SEE_ABOVE);
   return { metafile, outputFiles };
 }
 
-/** @param {import("esbuild").Message} error */
-function explain(error) {
+/**
+ * Rewords the error for an import such as "node:fs". Returns other errors unchanged.
+ *
+ * @param {import("esbuild").Message} error
+ */
+function explainNodeImport(error) {
+  // esbuild names the import only in its message.
   const path = /^Could not resolve "(.*)"$/.exec(error.text)?.[1];
   if (!path || !isBuiltin(path)) return error;
   const text = `a module cannot import "${path}": it does not run in Node.js, and has no files or network`;

@@ -1,19 +1,28 @@
-// Builds one module: bundles its code with the globals that it uses, and takes the snapshot.
+// Builds one module, in three steps:
+//
+// 1. Make a marked bundle, which shows the globals that the code uses (globals.mjs).
+// 2. Make the real bundle, with those globals.
+// 3. Run its top-level code, and save the memory as a WebAssembly module (snapshot.mjs).
 
 import { readFileSync } from "node:fs";
 import { bundle, tryBundle } from "./bundle.mjs";
-import { MARKS, preludeOf, REDIRECTS, runtimeFiles, warnOfMissing } from "./globals.mjs";
+import { MARKS, preludeOf, REDIRECTS, runtimeFiles } from "./globals.mjs";
+import { warnOfMissing } from "./missing-globals.mjs";
 import { BuildError, packageOf, warn } from "./project.mjs";
 import { snapshot, TopLevelError } from "./snapshot.mjs";
 
+/** @typedef {import("./bundle.mjs").Options} Options */
+
+/** The number of inputs that a message about the module's size names. */
 const LARGEST_INPUTS = 5;
 /** The default of the limit `module-max`, less the header of the schema. */
 const MODULE_BYTES_MAX = (8 << 20) - 1024;
 
 /**
- * Some packages need Node.js, but have other files for browsers. Those may need a page, so they come second.
+ * The fallback for packages that need Node.js, but have other files for browsers. It is not the first choice,
+ * because those files may need a web page.
  *
- * @type {import("./bundle.mjs").Options}
+ * @type {Options}
  */
 const FOR_BROWSERS = {
   platform: "browser",
@@ -26,12 +35,57 @@ const FOR_BROWSERS = {
  * @param {import("./project.mjs").Project} project
  */
 export async function buildModule(main, { name, version, strict }) {
-  const start = `import { start } from "quorate/start";
+  const entry = `import { start } from "quorate/start";
     import module from ${JSON.stringify(`./${main}`)};
     start(module, ${JSON.stringify({ name, version, strict })});`;
-  /** @type {(prelude: string, define: Record<string, string>) => import("./bundle.mjs").Options} */
-  const options = (prelude, define) => ({
-    stdin: { contents: prelude + start, resolveDir: ".", sourcefile: "<start>" },
+
+  const marked = await bundleMarked(entry);
+  // If the marked bundle has failed, this one fails too, and reports the errors.
+  const options = bundleOptions(preludeOf(marked.code) + entry, REDIRECTS);
+  const { outputFiles, metafile } = await bundle({ ...options, ...marked.platform });
+  const [map, script] = outputFiles;
+  if (!map?.path.endsWith(".map") || !script) throw new Error("esbuild has returned no bundle");
+  warnOfMissing(marked.code, marked.sourceMap);
+
+  const largest = largestInputs(metafile);
+  const sources = Object.keys(metafile.inputs).filter(isProjectFile);
+  try {
+    const { code, schema } = snapshotWithinLimit(script.contents, JSON.parse(map.text), largest);
+    return { code, schema, sources, largest };
+  } catch (error) {
+    if (!(error instanceof TopLevelError)) throw error;
+    let hint = "top-level code runs once, during the build";
+    // The runtime reports a failure only as a string.
+    if (/memory/.test(error.message)) hint += `; ${largest}`;
+    throw new BuildError("build-failed", `cannot load ${main}: ${error.message}`, hint);
+  }
+}
+
+/**
+ * Returns the marked bundle, which is empty after a failure, and the platform for the real bundle.
+ *
+ * @param {string} entry
+ */
+async function bundleMarked(entry) {
+  const options = bundleOptions(entry, MARKS);
+  let platform = {};
+  let result = await tryBundle(options);
+  if (!result.metafile) {
+    platform = FOR_BROWSERS;
+    result = await tryBundle({ ...options, ...platform });
+  }
+  const [map, script] = result.outputFiles ?? [];
+  return { code: script?.text ?? "", sourceMap: map?.text ?? "", platform };
+}
+
+/**
+ * @param {string} entry The code at which the bundle starts.
+ * @param {Record<string, string>} define The globals that esbuild replaces.
+ * @returns {Options}
+ */
+function bundleOptions(entry, define) {
+  return {
+    stdin: { contents: entry, resolveDir: ".", sourcefile: "<start>" },
     outfile: "bundle.js",
     write: false,
     format: "iife",
@@ -40,44 +94,39 @@ export async function buildModule(main, { name, version, strict }) {
     sourcemap: "external",
     sourcesContent: false,
     plugins: [runtimeFiles],
-  });
-  let platform = {};
-  let marked = await tryBundle(options("", MARKS));
-  if (!marked.metafile) {
-    platform = FOR_BROWSERS;
-    marked = await tryBundle({ ...options("", MARKS), ...platform });
-  }
-  // After a failure, the last run reports the errors.
-  const [markedMap, markedScript] = marked.outputFiles ?? [];
-  const prelude = preludeOf(markedScript?.text ?? "");
-  const { outputFiles, metafile } = await bundle({ ...options(prelude, REDIRECTS), ...platform });
-  const [map, script] = outputFiles;
-  if (!map?.path.endsWith(".map") || !script) throw new Error("esbuild has returned no bundle");
-  warnOfMissing(markedScript.text, markedMap.text);
-  try {
-    const runtime = readFileSync(new URL("runtime.wasm", import.meta.url));
-    let { code, schema } = snapshot(runtime, script.contents, JSON.parse(map.text));
-    if (code.length + Buffer.byteLength(schema) > MODULE_BYTES_MAX) {
-      warn(`to save room, \`toString\` of a function will not give its code; ${largestInputs(metafile)}`);
-      ({ code, schema } = snapshot(runtime, script.contents, JSON.parse(map.text), false));
-    }
-    const sources = Object.keys(metafile.inputs).filter((path) => !packageOf(path) && !path.startsWith("<"));
-    return { code, schema, sources, largest: largestInputs(metafile) };
-  } catch (error) {
-    if (!(error instanceof TopLevelError)) throw error;
-    const size = /memory/.test(error.message) ? `; ${largestInputs(metafile)}` : "";
-    const hint = `top-level code runs once, during the build${size}`;
-    throw new BuildError("build-failed", `cannot load ${main}: ${error.message}`, hint);
-  }
+  };
 }
+
+/**
+ * Takes the snapshot. If the module is too large, takes it again without the source text of the functions.
+ *
+ * @param {Uint8Array} script
+ * @param {import("./positions.mjs").SourceMap} sourceMap
+ * @param {string} largest The result of `largestInputs`.
+ */
+function snapshotWithinLimit(script, sourceMap, largest) {
+  const runtime = readFileSync(new URL("runtime.wasm", import.meta.url));
+  const full = snapshot(runtime, script, sourceMap);
+  if (full.code.length + Buffer.byteLength(full.schema) <= MODULE_BYTES_MAX) return full;
+  warn(`to save room, \`toString\` of a function will not give its code; ${largest}`);
+  return snapshot(runtime, script, sourceMap, { keepsSource: false });
+}
+
+/** Returns false for the files of packages, and for `<start>` and `<runtime>`. @param {string} path */
+const isProjectFile = (path) => !packageOf(path) && !path.startsWith("<");
 
 /** Names the packages and files with the most code in a bundle. @param {import("esbuild").Metafile} metafile */
 function largestInputs({ outputs }) {
   const sizes = new Map();
   for (const [path, { bytesInOutput }] of Object.entries(outputs["bundle.js"].inputs)) {
+    // A package counts as one input, and so does the library.
     const name = packageOf(path) ?? (path.startsWith("sdk/") ? "sdk/" : path);
     sizes.set(name, (sizes.get(name) ?? 0) + bytesInOutput);
   }
-  const largest = [...sizes].sort((a, b) => b[1] - a[1]).slice(0, LARGEST_INPUTS);
-  return `the largest inputs are ${largest.map(([name, bytes]) => `${name} (${Math.ceil(bytes / 1024)} KiB)`).join(", ")}`;
+  const inputs = [...sizes].map(([name, bytes]) => ({ name, bytes }));
+  inputs.sort((a, b) => b.bytes - a.bytes);
+  const shown = inputs
+    .slice(0, LARGEST_INPUTS)
+    .map(({ name, bytes }) => `${name} (${Math.ceil(bytes / 1024)} KiB)`);
+  return `the largest inputs are ${shown.join(", ")}`;
 }

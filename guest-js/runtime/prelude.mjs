@@ -1,5 +1,7 @@
-// Runs in every module, before its code. Where QuickJS would give another answer than Node.js, this gives that
-// of Node.js, or ends the call.
+// Runs in every module, before the author's code. QuickJS ignores locales and time zones, so some of its methods
+// would silently give a different result from Node.js. Their replacements here match Node.js, or end the call.
+//
+// `lack` ends the call with a trap, which the author's code cannot catch (src/system.c).
 
 const { lack } = /** @type {{ quorateHost: { lack(message: string): never } }} */ (
   /** @type {unknown} */ (globalThis)
@@ -9,7 +11,8 @@ const NO_LOCALES =
   "a module has no locales or time zones; the package moment-timezone formats a time in a zone";
 /** ASCII in the order of the Unicode Collation Algorithm. It ignores the other control characters. */
 const ORDER = "\t\n\v\f\r _-,;:!?.'\"()[]{}@*/\\&#%`^+<=>|~$0123456789abcdefghijklmnopqrstuvwxyz";
-const OTHER_TEXT = /[^\t-\r -~]/;
+/** Matches a character that `ORDER` does not cover. */
+const UNSUPPORTED_CHARACTER = /[^\t-\r -~]/;
 
 /** @type {(locales: unknown) => boolean} */
 const isEnglish = (locales) => locales === undefined || locales === "en" || locales === "en-US";
@@ -21,12 +24,14 @@ const defineGetter = (object, name, get) => Object.defineProperty(object, name, 
 const replace = (object, name, value) =>
   Object.defineProperty(object, name, { value, writable: true, configurable: true });
 
+// Formatting for a locale is not supported at all.
 for (const { prototype } of [Number, BigInt, Date]) {
   for (const name of ["toLocaleString", "toLocaleDateString", "toLocaleTimeString"]) {
     if (name in prototype) replace(prototype, name, () => lack(`${name} is missing: ${NO_LOCALES}`));
   }
 }
 
+// Node.js appends the name of the time zone.
 const dateToString = Date.prototype.toString;
 const timeToString = Date.prototype.toTimeString;
 /** @param {string} text */
@@ -41,6 +46,7 @@ Object.assign(Date.prototype, {
   },
 });
 
+// Case and order of strings are supported for English.
 Object.assign(String.prototype, {
   /** @this {string} @param {unknown} locales */
   toLocaleLowerCase(locales) {
@@ -52,28 +58,37 @@ Object.assign(String.prototype, {
   },
   /** @this {string} @param {unknown} other @param {unknown} locales @param {unknown} options */
   localeCompare(other, locales, options) {
-    const [left, right] = [`${this}`, `${other}`];
-    if (!isEnglish(locales) || options !== undefined || OTHER_TEXT.test(left + right)) {
+    const left = `${this}`;
+    const right = `${other}`;
+    if (!isEnglish(locales) || options !== undefined || UNSUPPORTED_CHARACTER.test(left + right)) {
       lack(
         'localeCompare takes only ASCII, "en" and no options: a module has no locales; `<` compares any text',
       );
     }
-    const [a, b] = [left.toLowerCase(), right.toLowerCase()];
-    // Case decides only between equal words, and small letters come first.
-    if (a === b) return left === right ? 0 : left > right ? -1 : 1;
+    if (left === right) return 0;
+    const leftLower = left.toLowerCase();
+    const rightLower = right.toLowerCase();
+    // Case decides only between equal words. Lower case comes first, unlike in ASCII.
+    if (leftLower === rightLower) return left > right ? -1 : 1;
     let at = 0;
-    while (a[at] === b[at]) at++;
-    return Math.sign(ORDER.indexOf(a[at] ?? "\0") - ORDER.indexOf(b[at] ?? "\0"));
+    while (leftLower[at] === rightLower[at]) at++;
+    // The end of a string has the rank -1, so the shorter string comes first.
+    const leftRank = ORDER.indexOf(leftLower[at] ?? "\0");
+    const rightRank = ORDER.indexOf(rightLower[at] ?? "\0");
+    return Math.sign(leftRank - rightRank);
   },
 });
 
-for (const name of "$1 $2 $3 $4 $5 $6 $7 $8 $9 $_ $& $+ $` $' input lastMatch lastParen leftContext rightContext".split(
-  " ",
-)) {
+// In QuickJS, these legacy properties would be undefined.
+const LAST_MATCH_PROPERTIES = [
+  ...["$1", "$2", "$3", "$4", "$5", "$6", "$7", "$8", "$9", "$_", "$&", "$+", "$`", "$'"],
+  ...["input", "lastMatch", "lastParen", "leftContext", "rightContext"],
+];
+for (const name of LAST_MATCH_PROPERTIES) {
   defineGetter(RegExp, name, () => lack(`RegExp.${name} is missing: use the result of \`exec\``));
 }
 
-// See `REDIRECTS` in globals.mjs. An author may bring a package that defines these globals.
+// The build redirects uses of `Intl` and `crypto` here (globals.mjs). They work if a package has defined the global.
 defineGetter(globalThis, "quorate$Intl", () => globalThis.Intl ?? lack(`Intl is missing: ${NO_LOCALES}`));
 defineGetter(globalThis, "quorate$crypto", () => {
   if (globalThis.crypto) return globalThis.crypto;

@@ -9,6 +9,7 @@ export const NODE_VERSION_MIN = 20;
 export const SEE_ABOVE = "see its messages above";
 const DEFAULT_MAIN = "src/module.ts";
 
+/** Loads packages from the project's node_modules. This script itself is in a temporary directory. */
 export const projectRequire = createRequire(resolve("package.json"));
 
 /** An error for the user, with a slug of docs/errors/. */
@@ -25,22 +26,41 @@ export class BuildError extends Error {
   }
 }
 
-/** A source file is not UTF-8. This explains the errors of tsc in it. */
+/** A source file is not UTF-8. This is reported instead of the errors that tsc finds in such a file. */
 export class EncodingError extends BuildError {}
 
-/** @typedef {{ name: string, version: string, main: string, clients: string[], tests: string[], worker?: string, strict?: boolean }} Project */
+/**
+ * The settings of package.json. All but `version` and `main` are in its field "quorate".
+ *
+ * @typedef {object} Project
+ * @property {string} name The name of the module.
+ * @property {string} version
+ * @property {string} main The file whose default export is the module.
+ * @property {string[]} clients The files for generated clients.
+ * @property {string[]} tests The directories with the tests.
+ * @property {string} [worker] The program that `quorate dev --watch` runs.
+ * @property {boolean} [strict] Whether the module refuses unknown fields.
+ */
 
-/** @returns {Project} */
-export function readPackage() {
-  /** @type {(problem: string, hint: string) => BuildError} */
-  const invalid = (problem, hint) => new BuildError("no-module-crate", `package.json: ${problem}`, hint);
+/** @type {(problem: string, hint: string) => BuildError} */
+const invalid = (problem, hint) => new BuildError("no-module-crate", `package.json: ${problem}`, hint);
+
+/** @type {(list: unknown) => boolean} */
+const isStringList = (list) => Array.isArray(list) && list.every((item) => typeof item === "string");
+
+function parsePackage() {
   checkEncoding("package.json");
-  let json;
   try {
-    json = JSON.parse(readFileSync("package.json", "utf8").replace(/^\uFEFF/, ""));
+    const withoutByteOrderMark = readFileSync("package.json", "utf8").replace(/^\uFEFF/, "");
+    return JSON.parse(withoutByteOrderMark);
   } catch (error) {
     throw invalid(String(error), "correct the file");
   }
+}
+
+/** @returns {Project} */
+export function readPackage() {
+  const json = parsePackage();
   const { version, main = DEFAULT_MAIN, quorate: settings } = json ?? {};
   const withoutScope = typeof json?.name === "string" ? json.name.replace(/^@[^/]+\//, "") : undefined;
   const { name = withoutScope, clients = [], tests = ["."], worker, strict, ...unknown } = settings ?? {};
@@ -49,11 +69,13 @@ export function readPackage() {
     throw invalid('"name" must have 1 to 64 of a-z, 0-9 and -', hint);
   }
   if (typeof version !== "string") throw invalid('"version" is missing', 'add "version": "0.1.0"');
-  /** @type {(list: unknown) => boolean} */
-  const isList = (list) => Array.isArray(list) && list.every((item) => typeof item === "string");
   const areValid =
-    isList(clients) && isList(tests) && isList([worker ?? ""]) && typeof (strict ?? true) === "boolean";
-  if (!areValid || Object.keys(unknown).length > 0) {
+    isStringList(clients) &&
+    isStringList(tests) &&
+    typeof (worker ?? "") === "string" &&
+    typeof (strict ?? true) === "boolean" &&
+    Object.keys(unknown).length === 0;
+  if (!areValid) {
     const hint =
       'it may be { "name": "shop", "strict": true, "clients": ["web/client.ts"], "worker": "worker/main.ts", "tests": ["tests"] }';
     throw invalid('"quorate" is invalid', hint);
@@ -71,26 +93,32 @@ export function installed(name) {
   }
 }
 
-/** Returns the name of the installed package that has this file. @param {string} path */
+/** Returns the name of the installed package that contains this file, if any. @param {string} path */
 export const packageOf = (path) => /^(?:.*\/)?node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path)?.[1];
 
 /**
- * Says who has written an input of a bundle. A package of the workspace is the author's.
+ * Returns who wrote an input of a bundle. A package of the workspace counts as the author's.
  *
  * @param {string} path
  */
-export const originOf = (path) =>
-  packageOf(path) ? "package" : /^sdk\/|^</.test(path) ? "library" : "author";
+export function originOf(path) {
+  if (packageOf(path)) return "package";
+  // The files that the build adds have names such as `<start>`.
+  if (path.startsWith("sdk/") || path.startsWith("<")) return "library";
+  return "author";
+}
 
-/** Refuses a file that esbuild would read as other text than its author sees. @param {string} path */
+/** Refuses a source file that is not UTF-8, because esbuild would silently misread it. @param {string} path */
 export function checkEncoding(path) {
   if (!/\.([cm]?[jt]sx?|json|txt)$/.test(path) || !existsSync(path)) return;
   const bytes = readFileSync(path);
-  // UTF-16 without a byte order mark can be valid UTF-8.
-  if (isUtf8(bytes) && !bytes.subarray(0, 2).includes(0)) return;
+  // UTF-16 without a byte order mark can be valid UTF-8, but its first character has a zero byte.
+  const looksLikeUtf16 = bytes.subarray(0, 2).includes(0);
+  if (isUtf8(bytes) && !looksLikeUtf16) return;
+  // Latin-1 has one character for each byte, so it splits the lines without changing them.
   const lines = bytes.toString("latin1").split("\n");
-  const line = lines.findIndex((text) => !isUtf8(Buffer.from(text, "latin1")));
-  const message = `${path}:${Math.max(line, 0) + 1}: the file is not UTF-8`;
+  const firstInvalid = lines.findIndex((text) => !isUtf8(Buffer.from(text, "latin1")));
+  const message = `${path}:${Math.max(firstInvalid, 0) + 1}: the file is not UTF-8`;
   throw new EncodingError("build-failed", message, "save it with the encoding UTF-8");
 }
 

@@ -74,7 +74,7 @@ test("JSON is read and written unchanged", () => {
   for (const text of texts.split(/\s+/)) assert.equal(run(`host.fromJson(${literal(text)})`), text);
   const other = String.raw` { "\u0061" : [ "\ud83d\ude00\/" , 1E2 ] } `;
   assert.equal(run(`host.fromJson(${literal(other)})`), '{"a":["😀/",100]}');
-  const types = `host.fromJson("[9007199254740991,9007199254740992,1e18]").map((it) => typeof it)`;
+  const types = `host.fromJson("[9007199254740991,9007199254740992,1e18]").map((value) => typeof value)`;
   assert.equal(run(types), '["number","bigint","number"]');
   assert.equal(run("typeof host.fromJson(host.toJson(2 ** 60))"), '"number"');
   const odd = `[{ a: undefined, [Symbol()]: 1 }, Object.freeze([1, , undefined]), JSON.rawJSON("1.0")]`;

@@ -1,7 +1,7 @@
 // Makes a module from a bundle: the runtime runs the top-level code, and its memory becomes the initial
-// memory of the module.
+// memory of the module. The module is a copy of runtime.wasm with other sections for memory, data and exports.
 
-import { originOf } from "./project.mjs";
+import { positionTable } from "./positions.mjs";
 
 const PAGE_BYTES = 1 << 16;
 /** The stack comes first in the memory. It is empty between calls. */
@@ -13,34 +13,35 @@ const FREE_BYTES = 128 << 10;
 const MEMORY_BYTES_MAX = 64 << 20;
 const REQUIRED_EXPORTS = ["memory", "quorate_abi_v1", "quorate_alloc"];
 const SECTION = { custom: 0, memory: 5, export: 7, data: 11 };
-/** In the order of src/exceptions.c. */
-const ORIGINS = ["author", "library", "package"];
-const BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+/** The magic number and the version, with which a WebAssembly file begins. */
+const HEADER_BYTES = 8;
 
 /** Top-level code has thrown an exception, or has done something that only handlers can do. */
 export class TopLevelError extends Error {}
 
-/** @typedef {{ sources: string[], mappings: string }} SourceMap */
+/** @typedef {import("./positions.mjs").SourceMap} SourceMap */
 
 /**
  * @param {Buffer<ArrayBuffer>} runtime
  * @param {Uint8Array} bundle
  * @param {SourceMap} sourceMap
- * @param {boolean} withText Whether functions keep their text, for `toString`.
+ * @param {{ keepsSource: boolean }} options Without the source, `toString` of a function does not return its code.
  * @returns {{ code: Buffer, schema: string }} The code has a manifest, but no schema yet.
  */
-export function snapshot(runtime, bundle, sourceMap, withText = true) {
-  const { memory, heapEnd, description } = load(runtime, bundle, sourceMap, withText);
+export function snapshot(runtime, bundle, sourceMap, { keepsSource } = { keepsSource: true }) {
+  const { memory, heapEnd, description } = load(runtime, bundle, sourceMap, keepsSource);
   const memoryBytes = Math.ceil((heapEnd + FREE_BYTES) / MEMORY_STEP_BYTES) * MEMORY_STEP_BYTES;
   const pages = Math.min(memoryBytes, MEMORY_BYTES_MAX) / PAGE_BYTES;
   const data = memory.subarray(STACK_BYTES, memory.findLastIndex((byte) => byte !== 0) + 1);
   const manifest = { ...JSON.parse(description.manifest), quickjs: description.quickjs };
 
-  const parts = [runtime.subarray(0, 8)];
-  for (const reader = new Reader(runtime.subarray(8)); !reader.isAtEnd(); ) {
+  const parts = [runtime.subarray(0, HEADER_BYTES)];
+  const reader = new Reader(runtime.subarray(HEADER_BYTES));
+  while (!reader.isAtEnd()) {
     const id = reader.number();
     const content = reader.sized();
     if (id === SECTION.memory) {
+      // One memory, with a minimum and a maximum.
       parts.push(section(id, [1, 1], number(pages), number(MEMORY_BYTES_MAX / PAGE_BYTES)));
     } else if (id === SECTION.export) {
       parts.push(section(id, ...keptExports(content, [...REQUIRED_EXPORTS, ...description.exports])));
@@ -57,21 +58,27 @@ export function snapshot(runtime, bundle, sourceMap, withText = true) {
 }
 
 /**
- * Runs the top-level code.
+ * Runs the top-level code. One instance compiles the bundle and a second one runs it, so that the saved memory has
+ * nothing of the parser in it (src/bundle.c).
  *
  * @param {Buffer<ArrayBuffer>} runtime
  * @param {Uint8Array} bundle
  * @param {SourceMap} sourceMap
- * @param {boolean} withText
+ * @param {boolean} keepsSource
  */
-function load(runtime, bundle, sourceMap, withText) {
+function load(runtime, bundle, sourceMap, keepsSource) {
   const module = new WebAssembly.Module(runtime);
-  const { table, count, names } = positions(sourceMap);
-  const [compiler, loader] = [instantiate(module), instantiate(module)];
-  for (const it of [compiler, loader]) {
-    const text = withText || it === compiler ? it.copy(bundle) : 0;
-    it.call("build_set_source", text, it.copy(table), count, it.copy(names));
-  }
+  const { table, count, names } = positionTable(sourceMap);
+  /** @type {(instance: ReturnType<typeof instantiate>, sourcePointer: number) => void} */
+  const setSource = (instance, sourcePointer) => {
+    instance.call("build_set_source", sourcePointer, instance.copy(table), count, instance.copy(names));
+  };
+
+  const compiler = instantiate(module);
+  setSource(compiler, compiler.copy(bundle));
+  const loader = instantiate(module);
+  setSource(loader, keepsSource ? loader.copy(bundle) : 0);
+
   const bytecode = compiler.read(compiler.call("build_compile", bundle.length));
   const json = loader.read(loader.call("build_load", loader.copy(bytecode), bytecode.length));
   /** @type {{ manifest: string, schema: string, exports: string[], quickjs: string }} */
@@ -80,7 +87,7 @@ function load(runtime, bundle, sourceMap, withText) {
   return { memory: new Uint8Array(loader.memory.buffer), heapEnd, description };
 }
 
-/** @param {WebAssembly.Module} module */
+/** Starts the runtime. Of the host's functions, it can call only `log` and `abort`. @param {WebAssembly.Module} module */
 function instantiate(module) {
   /** @type {(pointer: number, length: number) => string} */
   const text = (pointer, length) => Buffer.from(memory.buffer, pointer, length).toString();
@@ -88,8 +95,8 @@ function instantiate(module) {
   const imports = {
     log: (_level, pointer, length) => console.error(text(pointer, length)),
     abort(message, messageLength, file, fileLength, line) {
-      const place = fileLength > 0 ? `${text(file, fileLength)}:${line}: ` : "";
-      throw new TopLevelError(place + text(message, messageLength));
+      const location = fileLength > 0 ? `${text(file, fileLength)}:${line}: ` : "";
+      throw new TopLevelError(location + text(message, messageLength));
     },
   };
   for (const { name } of WebAssembly.Module.imports(module)) {
@@ -108,70 +115,18 @@ function instantiate(module) {
     new Uint8Array(memory.buffer).set(bytes, pointer);
     return pointer;
   };
-  /** Returns the bytes at a pointer and a length. @param {number | bigint} pair */
-  const read = (pair) =>
-    Buffer.from(memory.buffer, Number(BigInt(pair) >> 32n), Number(BigInt(pair) & 0xffffffffn));
+  /** Returns the bytes that a result of the runtime points to. @param {number | bigint} result */
+  const read = (result) => {
+    const pointer = Number(BigInt(result) >> 32n);
+    const length = Number(BigInt(result) & 0xffffffffn);
+    return Buffer.from(memory.buffer, pointer, length);
+  };
   return { memory, call, copy, read };
 }
 
 /**
- * Converts a source map to the `Position`s of src/exceptions.c, which count from 1.
+ * Returns the parts of a new export section, with only these names.
  *
- * @param {SourceMap} sourceMap
- */
-function positions({ sources, mappings }) {
-  let names = Buffer.alloc(0);
-  const files = sources.map((path) => {
-    const offset = names.length;
-    names = Buffer.concat([names, Buffer.from(`${path}\0`)]);
-    return [offset, ORIGINS.indexOf(originOf(path))];
-  });
-  /** @type {number[][]} */
-  const rows = [];
-  /** Adds a row, unless it continues the last one. @param {number[]} row */
-  const add = (row) => {
-    const [line, , sourceLine, name] = row;
-    const last = rows.at(-1);
-    const expected = last?.[2] ? last[2] + line - last[0] : 0;
-    if (sourceLine !== expected || (sourceLine && name !== last?.[3])) rows.push(row);
-  };
-  let file = 0;
-  let sourceLine = 1;
-  for (const [line, segments] of mappings.split(";").entries()) {
-    let column = 1;
-    let isFirst = true;
-    for (const segment of segments.split(",")) {
-      const [columns = 0, fileStep, lines] = decodeSegment(segment);
-      column += columns;
-      if (fileStep === undefined) continue;
-      file += fileStep;
-      sourceLine += lines;
-      add([line + 1, isFirst ? 0 : column, sourceLine, ...files[file]]);
-      isFirst = false;
-    }
-    if (isFirst) add([line + 1, 0, 0, 0, 0]);
-  }
-  return { table: new Uint8Array(Uint32Array.from(rows.flat()).buffer), count: rows.length, names };
-}
-
-/** Decodes the variable-length numbers of a source map. @param {string} segment */
-function decodeSegment(segment) {
-  const numbers = [];
-  let value = 0;
-  let shift = 0;
-  for (const character of segment) {
-    const digit = BASE64.indexOf(character);
-    value |= (digit & 31) << shift;
-    shift += 5;
-    if (digit < 32) {
-      numbers.push(value & 1 ? -(value >> 1) : value >> 1);
-      value = shift = 0;
-    }
-  }
-  return numbers;
-}
-
-/**
  * @param {Buffer} content The section with the exports.
  * @param {string[]} names
  */
@@ -179,7 +134,9 @@ function keptExports(content, names) {
   const reader = new Reader(content);
   const kept = [];
   for (let left = reader.number(); left > 0; left--) {
-    const [name, kind, index] = [reader.sized(), reader.number(), reader.number()];
+    const name = reader.sized();
+    const kind = reader.number();
+    const index = reader.number();
     if (names.includes(name.toString())) kept.push([...sized(name), kind, ...number(index)]);
   }
   return [number(kept.length), ...kept];
@@ -209,7 +166,7 @@ class Reader {
     return value;
   }
 
-  /** Reads a length, and so many bytes. */
+  /** Reads a length, and then that many bytes. */
   sized() {
     const length = this.number();
     this.#at += length;
@@ -220,9 +177,11 @@ class Reader {
 /** Encodes an unsigned LEB128. @type {(value: number) => number[]} */
 const number = (value) => (value < 0x80 ? [value] : [(value & 0x7f) | 0x80, ...number(value >>> 7)]);
 
-/** @param {Uint8Array} bytes */
+/** Puts the length before the bytes. @param {Uint8Array} bytes */
 const sized = (bytes) => Buffer.concat([Buffer.from(number(bytes.length)), bytes]);
 
 /** @type {(id: number, ...parts: (Uint8Array | number[])[]) => Buffer<ArrayBuffer>} */
-const section = (id, ...parts) =>
-  Buffer.concat([Buffer.from([id]), sized(Buffer.concat(parts.map((part) => Buffer.from(part))))]);
+function section(id, ...parts) {
+  const content = Buffer.concat(parts.map((part) => Buffer.from(part)));
+  return Buffer.concat([Buffer.from([id]), sized(content)]);
+}

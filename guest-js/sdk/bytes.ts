@@ -1,4 +1,4 @@
-// Conversions of byte strings.
+// Conversions of `Bytes`, the library's form of binary data: a string with one character, 0 to 255, for each byte.
 
 import { type Bytes, host, isInModule } from "./runtime.ts";
 import { Kind, type Shape } from "./types/shape.ts";
@@ -15,6 +15,7 @@ export function byteLength(text: string): number {
 export function truncate(text: string, length: number): string {
   const bytes = host.toUtf8(text.slice(0, length).toWellFormed());
   let end = Math.min(length, bytes.length);
+  // A continuation byte of UTF-8 at `end` means that the cut would split a character.
   while (end < bytes.length && (bytes.charCodeAt(end) & 0xc0) === 0x80) end--;
   return host.fromUtf8(bytes.slice(0, end));
 }
@@ -61,6 +62,7 @@ export function toArray(bytes: Bytes): Uint8Array {
 
 export function fromArray(array: Uint8Array): Bytes {
   let bytes = "";
+  // In parts, because the number of arguments of a call is limited.
   for (let at = 0; at < array.length; at += 4096) {
     bytes += Reflect.apply(String.fromCharCode, null, array.subarray(at, at + 4096));
   }
@@ -77,7 +79,7 @@ export function toBase64(array: Uint8Array): string {
   return isInModule ? Native.prototype.toBase64.call(array) : btoa(fromArray(array));
 }
 
-/** Returns `undefined` unless `text` is base64 as `toBase64` writes it. Rust reads no other either. */
+/** Returns `undefined` unless `text` is base64 as `toBase64` writes it. The library for Rust is equally strict. */
 export function fromBase64(text: string): Uint8Array | undefined {
   try {
     const array = isInModule ? Native.fromBase64(text) : toArray(atob(text));

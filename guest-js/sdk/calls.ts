@@ -1,4 +1,7 @@
-// The JSON of calls: finds the command or query, checks its arguments, and runs it.
+// Decodes the JSON of a command or query, checks its arguments and its sender, and runs it.
+//
+// A call is `"name"` or `{"name":arguments}`. The runtime decodes the usual calls by itself, which is much faster
+// (types/shape.ts). The library decodes the others, and explains each mistake.
 
 import { type ReadContext, synchronous } from "./context.ts";
 import { malformedPayload, Refusal } from "./errors.ts";
@@ -16,7 +19,7 @@ const { inputCall, toJsonAs } = host;
 
 const NO_FIELDS = Object.freeze({});
 
-/** The result of a reserved function that writes its JSON itself. */
+/** As `returns` of a reserved function: the handler returns finished JSON. */
 export const ENCODED = new Type<Bytes>({ read: () => BAD, write: () => BAD, schema: () => ({}) });
 
 export interface NamedFunction extends ModuleFunction {
@@ -34,9 +37,13 @@ export class Calls {
   readonly kind: "command" | "query";
   /** By their keys in `defineModule`. */
   readonly functions = new Map<string, NamedFunction>();
+  /** The only function, if clients send its argument without a name. */
   readonly unnamed: NamedFunction | undefined;
-  private readonly byName: Record<string, [NamedFunction, Shape, hasFields: boolean] | undefined> =
-    Object.create(null);
+  /** By their names and aliases, with the reserved functions. The entries have the form that `inputCall` needs. */
+  private readonly byName: Record<
+    string,
+    [callee: NamedFunction, args: Shape, hasFields: boolean] | undefined
+  > = Object.create(null);
 
   constructor(kind: "command" | "query", functions: Record<string, ModuleFunction> = {}) {
     this.kind = kind;
@@ -84,35 +91,39 @@ export class Calls {
 
   /** Reads the call in the input, from `offset` on. */
   read(offset: number): Call {
-    return (
-      (this.unnamed ? undefined : inputCall(this.byName, offset)) ?? this.decode(inputJson(this.kind, offset))
-    );
+    const usual = this.unnamed ? undefined : inputCall(this.byName, offset);
+    return usual ?? this.decode(inputJson(this.kind, offset));
   }
 
   /** Returns the call in the input with the module's own name, order of fields, and defaults. */
   normalized(): Bytes {
     const call = this.read(0);
     const callee = call[0];
-    const start =
-      callee.form === "none" || this.unnamed ? undefined : toJsonAs(callee.args.shape, call[1], callee.start);
-    return start === undefined ? host.toJson(this.encode(call)) : `${start}}`;
+    if (callee.form !== "none" && !this.unnamed) {
+      const unclosed = toJsonAs(callee.args.shape, call[1], callee.start);
+      if (unclosed !== undefined) return `${unclosed}}`;
+    }
+    return host.toJson(this.encode(call));
   }
 
   private decode(json: unknown): Call {
-    let callee = this.unnamed;
-    let content = json;
+    if (this.unnamed) return [this.unnamed, this.decodeArguments(this.unnamed, json)];
+    let names: string[] = [];
+    if (typeof json === "string") names = [json];
+    else if (isObject(json)) names = Object.keys(json);
+    if (names.length !== 1) throw malformedPayload(this.kind, 'expected "name" or {"name":{...}}');
+    const name = names[0] as string;
+    const callee = this.byName[name]?.[0];
     if (callee === undefined) {
-      const names = typeof json === "string" ? [json] : isObject(json) ? Object.keys(json) : [];
-      if (names.length !== 1) throw malformedPayload(this.kind, 'expected "name" or {"name":{...}}');
-      const name = names[0] as string;
-      callee = this.byName[name]?.[0];
-      if (callee === undefined) {
-        const known = [...this.functions.values()].map((it) => it.name);
-        // The HTTP API looks for the words "unknown variant".
-        throw malformedPayload(this.kind, `unknown variant \`${name}\`, ${expected(known)}`);
-      }
-      content = name === json ? undefined : (json as Record<string, unknown>)[name];
+      const known = [...this.functions.values()].map((declared) => declared.name);
+      // The HTTP API looks for the words "unknown variant".
+      throw malformedPayload(this.kind, `unknown variant \`${name}\`, ${expected(known)}`);
     }
+    const content = isObject(json) ? json[name] : undefined;
+    return [callee, this.decodeArguments(callee, content)];
+  }
+
+  private decodeArguments(callee: NamedFunction, content: unknown): unknown {
     const isValue = callee.form === "value";
     const given = isValue ? content : (content ?? NO_FIELDS);
     // A newer worker or relay may add fields to the calls of the library.
@@ -128,24 +139,31 @@ export class Calls {
       if (isValue && callee !== this.unnamed) inside(callee.name);
       throw malformedPayload(this.kind, reason());
     }
-    return [callee, args];
+    return args;
   }
 
   /** Runs the call in the input, and returns the outcome of its success. */
   run(cx: ReadContext, offset: number): Bytes {
     const call = this.read(offset);
+    // Every call passes through here, and destructuring an array is slow in QuickJS.
     const callee = call[0];
     const args = call[1];
-    // A command without a key may write what belongs to any key.
-    const writes = partitioning.isUsed && this.kind === "command" && !callee.name.startsWith("quorate.");
-    const place = writes ? relyOnPlace() : callee.key && storedPlace();
-    if (callee.key) checkOwned(place, callee.key.of(args));
+    if (partitioning.isUsed) this.checkPartition(callee, args);
     checkSender(callee, args, cx);
     const result = callee.handler(cx, args);
-    return (
-      toJsonAs(callee.returns.shape, result, "\0") ??
-      `\0${callee.returns === ENCODED ? result : encodeJson(callee.returns, synchronous(result), `the result of ${callee.name}`)}`
-    );
+    // The byte 0 marks the outcome as a success.
+    return toJsonAs(callee.returns.shape, result, "\0") ?? `\0${encodeResult(callee, result)}`;
+  }
+
+  /** Refuses a call whose key belongs to another partition. */
+  private checkPartition(callee: NamedFunction, args: unknown): void {
+    // Even a command without a key relies on the place, because it may write data that belongs to any key.
+    if (this.kind === "command" && !callee.name.startsWith("quorate.")) {
+      const place = relyOnPlace();
+      if (callee.key) checkOwned(place, callee.key.of(args));
+    } else if (callee.key) {
+      checkOwned(storedPlace(), callee.key.of(args));
+    }
   }
 
   private checkNames(callee: NamedFunction, names: string[]): void {
@@ -157,6 +175,12 @@ export class Calls {
   }
 }
 
+function encodeResult(callee: NamedFunction, result: unknown): Bytes {
+  if (callee.returns === ENCODED) return result as Bytes;
+  return encodeJson(callee.returns, synchronous(result), `the result of ${callee.name}`);
+}
+
+/** A user needs a function that is open to users, and a visitor a public one. A client fails only at `usersOnly`. */
 function checkSender(callee: NamedFunction, args: unknown, cx: ReadContext): void {
   const { definition } = callee;
   if (cx.user !== undefined) {

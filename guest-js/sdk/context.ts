@@ -1,4 +1,4 @@
-// The first parameter of every handler.
+// The context `cx`, the first parameter of every handler: the sender, the time, and the place of the cluster.
 
 import { toUuid } from "./bytes.ts";
 import { Refusal } from "./errors.ts";
@@ -78,6 +78,7 @@ export class ReadContext {
 
 /** The context of a command, timer or hook. Its changes take effect only if it ends without an exception. */
 export class Context extends ReadContext {
+  /** Once a command has read that there is no place, the cluster can no longer become one of several partitions. */
   override get place(): Place | undefined {
     return relyOnPlace();
   }
@@ -93,11 +94,12 @@ export class Context extends ReadContext {
   }
 
   closeSession(session: string): void {
+    // The effect 4 closes a session (docs/internals/module-abi.md).
     emit(`\x04${uuid.key.encode(session)}`);
   }
 }
 
-/** Adds random bytes to `start`, until the UUID belongs to this partition. */
+/** Completes `start` with random bytes. Draws again until the UUID, as a key, belongs to this partition. */
 function ownUuid(start: Bytes, version: number): string {
   const place = partitioning.isUsed ? relyOnPlace() : undefined;
   for (;;) {
@@ -106,6 +108,7 @@ function ownUuid(start: Bytes, version: number): string {
   }
 }
 
+/** Sets the version in byte 6 and the variant in byte 8, as RFC 9562 requires. */
 function withVersion(bytes: Bytes, version: number): string {
   const marked = [
     (bytes.charCodeAt(6) & 15) | (version << 4),
@@ -119,7 +122,7 @@ function withVersion(bytes: Bytes, version: number): string {
 // biome-ignore lint/suspicious/noConfusingVoidType: `void` alone would also allow an async function.
 export type Ignored = void | null | boolean | number | bigint | string | (object & { then?: never });
 
-/** Returns the result of a function of the module, unless it is a promise. */
+/** Passes on the result of an author's function. Throws if it is a promise. */
 export function synchronous<T>(result: T): T {
   if (typeof result === "object" && result instanceof Promise) {
     throw new TypeError("a function returned a promise: a module runs in one step, so remove `async`");

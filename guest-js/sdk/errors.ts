@@ -5,6 +5,7 @@ import { BAD, wrongType } from "./types/mismatch.ts";
 import { type Fields, type ObjectOf, object } from "./types/object.ts";
 import type { Type } from "./types/type.ts";
 
+/** The codes from here on belong to the library. */
 const RESERVED = 0xffff_0000;
 
 /**
@@ -44,7 +45,7 @@ export class Refusal extends Error {
   static readonly OUTBOX_FULL = 0xffff_000f;
   /** An operator has returned the message to its sender. It had no effect on the receiver. */
   static readonly RETURNED = 0xffff_0010;
-  /** The cluster has another place, or has data that cannot become a partition. */
+  /** The cluster has a different place, or has data that cannot become a partition. */
   static readonly WRONG_PLACE = 0xffff_0011;
   /** An operator's command does not fit the state of the messages between two partitions. */
   static readonly WRONG_PAIR_STATE = 0xffff_0012;

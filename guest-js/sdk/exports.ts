@@ -1,4 +1,8 @@
-// The exports of a module: decodes the input, calls the module, and encodes the outcome (docs/internals/module-abi.md).
+// The WebAssembly exports of a module (docs/internals/module-abi.md).
+//
+// The host calls an export with a *tag*, which says what has happened, and with input bytes. The export decodes the
+// input, calls the module, and returns an *outcome*. Its first byte is 0 for a success, 1 for a refusal, or 2 for
+// work that continues in another step. The response, the error or the cursor follows.
 
 import { toText, toUuid } from "./bytes.ts";
 import type { Calls } from "./calls.ts";
@@ -17,6 +21,7 @@ import * as sessions from "./store/session-hooks.ts";
 import { describeTypes, rewriteValues, showKey } from "./store/stored.ts";
 import { fireTimer } from "./store/timers.ts";
 
+/** The reasons for the end of a session, by their number in the input. */
 const SESSION_ENDS: SessionEnd[] = ["other", "expired", "closed-by-client", "closed-by-module", "too-slow"];
 
 /** The response of a migration that leaves the data as it is. */
@@ -48,7 +53,7 @@ class Input {
     return Number(host.fromLittleEndian(this.take(width), 0, width));
   }
 
-  /** Reads a length, and as many bytes. */
+  /** Reads a length, and then that many bytes. */
   bytes(): Bytes {
     return this.take(this.integer(4));
   }
@@ -84,6 +89,7 @@ function refused(error: unknown, isForClient: boolean): Bytes {
   return `\x01${host.toLittleEndian(error.code, 4)}${payload}`;
 }
 
+/** Makes the handler for an export that the cluster calls by itself, not for a client. */
 function hook(run: (tag: number, input: Input) => Bytes): QuorateHandler {
   return (tag) => {
     try {
@@ -102,13 +108,17 @@ function call(calls: Calls, cx: ReadContext, offset: number): Bytes {
   }
 }
 
+/** Makes the handler for calls of users. The input has a length, the user as JSON, and the call. */
 function userCall(calls: Calls, UserContext: typeof ReadContext): QuorateHandler {
   return () => {
-    const length = new Input().integer(4);
-    const user = host.inputJson(4, length) as User | null;
-    if (user === null) return call(calls, new UserContext(undefined, true), 4 + length);
+    const userLength = new Input().integer(4);
+    const callOffset = 4 + userLength;
+    const user = host.inputJson(4, userLength) as User | null;
+    const isVisitor = user === null;
+    if (isVisitor) return call(calls, new UserContext(undefined, isVisitor), callOffset);
     const { id, claims = {} } = user;
-    return call(calls, new UserContext({ id, claims: Object.setPrototypeOf(claims, null) }), 4 + length);
+    // Without a prototype, a claim such as `constructor` exists only if the token has it.
+    return call(calls, new UserContext({ id, claims: Object.setPrototypeOf(claims, null) }), callOffset);
   };
 }
 
@@ -158,21 +168,24 @@ function event(module: Module, versions: StateVersions, cx: Context, tag: number
   }
 }
 
+/** Makes the handler that runs one step of a migration. */
 function migration(cx: Context, direction: "up" | "down", known: StateVersions) {
   return hook((tag, input) => {
-    const versions = { from: input.integer(4), to: input.integer(4) };
-    const [number, cursor] = tag === Tag.migrationStep ? [input.integer(4), input.bytes()] : [0, ""];
-    if (direction === "up" && known.upgradesFrom.includes(versions.from)) return `\0${UNCHANGED}`;
-    const migrate =
-      direction === "up" ? known.migrationFrom(versions.from) : known.migrationDownTo(versions.to);
-    const next = runStep(
-      cx,
-      migrate,
-      { ...versions, argument: input.argument() },
-      number === 0 ? undefined : cursor,
-    );
+    const from = input.integer(4);
+    const to = input.integer(4);
+    const cursor = tag === Tag.migrationStep ? readCursor(input) : undefined;
+    if (direction === "up" && known.upgradesFrom.includes(from)) return `\0${UNCHANGED}`;
+    const migrate = direction === "up" ? known.migrationFrom(from) : known.migrationDownTo(to);
+    const next = runStep(cx, migrate, { from, to, argument: input.argument() }, cursor);
     return next === undefined ? "\0" : `\x02${next}`;
   });
+}
+
+/** Reads the number and the cursor of a migration's step. The first step has no cursor. */
+function readCursor(input: Input): Bytes | undefined {
+  const stepNumber = input.integer(4);
+  const cursor = input.bytes();
+  return stepNumber === 0 ? undefined : cursor;
 }
 
 export function exportsOf(
@@ -191,15 +204,11 @@ export function exportsOf(
       return refused(error, false);
     }
   };
-  // Without these exports, nodes refuse users before anything reaches the log.
-  const forUsers = (commands.isOpenToUsers || queries.isOpenToUsers) && {
-    _quorate_user_command: userCall(commands, Context),
-    _quorate_user_query: userCall(queries, ReadContext),
-  };
-  return {
+  const handlers: QuorateRegistration["exports"] = {
     quorate_apply: (tag) => (tag === Tag.command ? call(commands, cx, 0) : otherEvent(tag)),
     quorate_query: () => call(queries, readContext, 0),
     quorate_init: hook((_, input) => {
+      // An argument that nobody reads need not be UTF-8.
       const argument = module.init || partitioning.isUsed ? installPlace(input.argument()) : "";
       synchronous(module.init?.(cx, argument));
       startSchedules();
@@ -213,6 +222,11 @@ export function exportsOf(
     _quorate_prepare: hook((tag, input) =>
       tag === Tag.describe ? `\0${describeIndexes()}` : prepare(input.bytes(), input.rest()),
     ),
-    ...forUsers,
   };
+  // Without these exports, nodes refuse users before anything reaches the log.
+  if (commands.isOpenToUsers || queries.isOpenToUsers) {
+    handlers._quorate_user_command = userCall(commands, Context);
+    handlers._quorate_user_query = userCall(queries, ReadContext);
+  }
+  return handlers;
 }

@@ -58,6 +58,7 @@ export interface ModuleFunction<Kind = string, I = unknown, R = unknown> {
   readonly definition: Omit<FunctionDefinition<never, never, unknown>, "args" | "returns">;
 }
 
+/** The result type of a function without `returns`. */
 const noResult = new Type<undefined>({
   read: () => undefined,
   write: (value) => (value === undefined ? null : mismatch("no result, because `returns` is missing", value)),
@@ -82,10 +83,16 @@ function declared<Kind, C, A extends Args, R, U extends boolean>(
     args: type,
     key: keyField(type, definition.key),
     returns,
-    form: fields === undefined ? "value" : fields.length === 0 ? "none" : "fields",
+    form: formOf(fields),
     requiredFields: fields?.filter((field) => field.presence === "required").length ?? 0,
     definition,
   } as ModuleFunction<Kind, Sent<A>, R>;
+}
+
+/** `fields` is undefined if the argument is a single type. */
+function formOf(fields: AnyType[] | undefined): ModuleFunction["form"] {
+  if (fields === undefined) return "value";
+  return fields.length === 0 ? "none" : "fields";
 }
 
 /** Declares a command. It changes everything or nothing, and takes effect once. */

@@ -31,7 +31,7 @@ export interface ModuleDefinition<C extends Commands = Commands, Q extends Queri
   migrateFrom?: Record<number, Migration | { to: number; migrate: Migration }>;
   /** Converts the present data back to each of these state versions, for a rollback. `from` is like `to` above. */
   migrateDownTo?: Record<number, Migration | { from: number; migrate: Migration }>;
-  /** Collections, timers and fields of another version whose data this module gives up: `"cards.remark"`. */
+  /** Collections, timers and fields of another version whose data this module drops: `"cards.remark"`. */
   dropped?: string[];
   /** Runs when a cluster installs the module, but not at an upgrade. */
   init?: (cx: Context, argument: string) => Ignored;

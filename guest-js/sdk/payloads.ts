@@ -47,7 +47,7 @@ export function convertPayload(
 function convertRequest(): Bytes {
   const input = host.input(0);
   if (registry.jobs.some(({ tag }) => input.startsWith(`{"${tag}":`))) return input;
-  const types = registry.requests.map((it) => it.payload);
+  const types = registry.requests.map(({ payload }) => payload);
   const type = types.length > 1 ? union(types) : (types[0] ?? nothing);
   const request = type.read(inputJson("request", 0));
   if (request === BAD) throw malformedPayload("request", reason());

@@ -1,8 +1,19 @@
 // The place of a cluster in its service, and the partition of a key (docs/internals/module-abi.md, "Partitions").
+//
+// A service can be split into partitions. Each is a cluster of its own, and owns the keys that hash to its number.
+// A cluster is in one of three states:
+//
+// - *unused*: it has no place, and none of its data depends on that. It can still become any partition.
+// - *single*: it has no place, and has acted as the owner of all keys. It can only become partition 1 of 1.
+// - *placed*: it has stored its place, which never changes.
+//
+// An installation leaves a cluster unused or placed. The first write that depends on the place makes an unused
+// cluster single (`relyOnPlace`), and the command `quorate.place` makes it placed (`setPlace`).
 
 import { Refusal } from "./errors.ts";
 import { type Bytes, host } from "./runtime.ts";
 import { valuesOf } from "./store/collection.ts";
+import { KEYS_ONLY } from "./store/cursor.ts";
 import { put, remove } from "./store/store.ts";
 import { storedType } from "./store/stored-type.ts";
 import { BAD, reason } from "./types/mismatch.ts";
@@ -11,7 +22,7 @@ import type { AnyType } from "./types/type.ts";
 
 export const PARTITIONS_MAX = 64;
 const PLACE_KEY = "quorate.place\0";
-/** Exists from the installation until the data depends on the number of partitions. */
+/** Exists while the cluster is unused. */
 const UNUSED_KEY = "quorate.unused\0";
 
 /** Says which partition of which service a cluster is. Partitions count from 1. */
@@ -27,31 +38,37 @@ const places = valuesOf<Place>("quorate", placeType);
 /** `isUsed` is true if the module has a key, a message or an outbox. */
 export const partitioning = { isUsed: false };
 
-/** The key of a function or message. */
+/** The field of a function's arguments, or of a message, that selects the partition. */
 export interface KeyField {
   readonly path: string[];
-  /** Returns the key in valid arguments, as its JSON has it. */
+  /** Returns the value of the field, spelt as in JSON. The arguments must be valid. */
   readonly of: (args: unknown) => string;
 }
 
-/** `field` has the names that lead to the key, with dots between them. */
+/** Resolves the option `key`, a field path such as `"order.id"`, in the type of the arguments. */
 export function keyField(type: AnyType, field: string | undefined): KeyField | undefined {
   if (field === undefined) return undefined;
   const path = field === "" ? [] : field.split(".");
-  const leaf = path.reduce<AnyType | undefined>((it, name) => it?.fields?.get(name), type);
-  const stored = leaf?.key && storedType(leaf);
-  // A timestamp has another number in JSON than in the module, so `cx.owns` could not find its partition.
-  const unfit = /^(bool|null|timestamp)$/;
-  if (!leaf || !stored || (typeof stored === "string" ? unfit.test(stored) : "tuple" in stored)) {
+  const leaf = path.reduce<AnyType | undefined>((outer, name) => outer?.fields?.get(name), type);
+  if (!leaf || !canSelectPartition(leaf)) {
     throw new TypeError(`the key "${field}" must name a string or an integer that is always there`);
   }
-  const step = (value: unknown, name: string) => (value as Record<string, unknown> | undefined)?.[name];
+  const fieldOf = (value: unknown, name: string) => (value as Record<string, unknown> | undefined)?.[name];
   const of = (args: unknown) => {
-    const json = leaf.write(path.reduce(step, args));
+    const json = leaf.write(path.reduce(fieldOf, args));
     if (json === BAD) throw new TypeError(`the key "${field}" is invalid: ${reason()}`);
     return `${json}`;
   };
   return { path, of };
+}
+
+/** Returns true for the types of strings and integers. */
+function canSelectPartition(type: AnyType): boolean {
+  if (!type.key) return false;
+  const stored = storedType(type);
+  if (typeof stored !== "string") return !("tuple" in stored);
+  // A timestamp is a different number in JSON and in the module, so `cx.owns` could not find its partition.
+  return !["bool", "null", "timestamp"].includes(stored);
 }
 
 /** FNV-1a with `A` to `Z` in lower case, and then the finalizer of MurmurHash3. This never changes. */
@@ -68,6 +85,7 @@ export function hashOf(key: Bytes): number {
 
 const partitionOf = (key: string, count: number) => (hashOf(host.toUtf8(key)) % count) + 1;
 
+/** Returns true for a valid name of a service or message. */
 export const isName = (name: string) => /^[a-z0-9_-]{1,64}$/.test(name);
 export const placeText = ({ service, partition, count }: Place) => `${service} ${partition} of ${count}`;
 
@@ -75,21 +93,21 @@ export function storedPlace(): Place | undefined {
   return places.load(PLACE_KEY);
 }
 
-/** Returns the place, for writes that may depend on it. A cluster without one can then no longer become a partition. */
+/** Returns the place, for a write that may depend on it. An unused cluster becomes single. */
 export function relyOnPlace(): Place | undefined {
   const place = storedPlace();
   if (place === undefined && host.has(UNUSED_KEY)) remove(UNUSED_KEY);
   return place;
 }
 
-/** Stores the place with which the argument of an installation may begin. Returns the rest, which is for `init`. */
+/** At an installation: stores the place, if the argument is one of `placedArgument`. Returns the argument for `init`. */
 export function installPlace(argument: string): string {
   if (!partitioning.isUsed) return argument;
   if (!argument.startsWith(PLACE_KEY)) {
     put(UNUSED_KEY, "true");
     return argument;
   }
-  const [, json = "", ...rest] = argument.split("\0");
+  const [_placeKey, json = "", ...rest] = argument.split("\0");
   setPlace(places.decode(host.toUtf8(json)));
   return rest.join("\0");
 }
@@ -98,6 +116,7 @@ export function installPlace(argument: string): string {
 export const placedArgument = (place: Place, argument = "") =>
   `${PLACE_KEY}${JSON.stringify(place)}\0${argument}`;
 
+/** Returns true for the stored keys of the place and of messages, which belong to no collection. */
 export function isLibraryKey(key: Bytes): boolean {
   const names = ["place", "unused", "pairs", "queue", "inbox"];
   return partitioning.isUsed && names.some((name) => key.startsWith(`quorate.${name}\0`));
@@ -113,7 +132,7 @@ export function checkOwned(place: Place | undefined, key: string): void {
   throw new Refusal(Refusal.WRONG_PARTITION, `the key belongs to ${right}, and this is ${placeText(place)}`);
 }
 
-/** Throws unless a cluster that has stored this place, or none, can act as `wanted`. */
+/** Throws unless the cluster can act as `wanted`. Without a stored place, it can act only as partition 1 of 1. */
 export function checkPlace(wanted: Place, stored: Place | undefined): void {
   const text = placeText(wanted);
   if (stored !== undefined && placeText(stored) !== text) {
@@ -137,7 +156,7 @@ export function setPlace(place: Place): void {
     checkPlace(place, stored);
     return;
   }
-  if (count > 1 && !host.has(UNUSED_KEY) && host.scan("", "", 2, 1).length > 0) {
+  if (count > 1 && !host.has(UNUSED_KEY) && hasData()) {
     throw wrongPlace(
       `the cluster cannot become ${placeText(place)}: it has data that may belong to other partitions`,
     );
@@ -146,4 +165,5 @@ export function setPlace(place: Place): void {
   put(PLACE_KEY, places.encode(place));
 }
 
+const hasData = () => host.scan("", "", KEYS_ONLY, 1).length > 0;
 const wrongPlace = (text: string) => new Refusal(Refusal.WRONG_PLACE, text);

@@ -31,9 +31,10 @@ export const registry: Registry = {
   outboxes: [],
 };
 
+/** A module is "loading" while its top-level code runs in the build. Then it is "running", except during a migration. */
 export const phase = { current: "loading" as "loading" | "running" | "migrating" };
 
-/** A migration may also declare a collection, as another version has it. That one is not listed. */
+/** Lists a declaration of top-level code. A migration may declare an old version's collection, which is not listed. */
 export function declare<T, D extends T>(list: T[], declared: D, what: string): D {
   if (phase.current === "loading") list.push(declared);
   else if (phase.current === "running") throw new Error(`declare ${what} at the top level of a file`);

@@ -28,7 +28,8 @@ export function start(module: Module, { name, version, strict }: Settings): void
   for (const { tag, report } of registry.jobs) commands.reserve(tag, report);
   const queries = new Calls("query", module.queries);
   const handlers = handlersByName(module.messages);
-  const hasKeys = [...commands.functions.values(), ...queries.functions.values()].some(({ key }) => key);
+  const functions = [...commands.functions.values(), ...queries.functions.values()];
+  const hasKeys = functions.some(({ key }) => key !== undefined);
   partitioning.isUsed = hasKeys || handlers.size > 0 || registry.outboxes.length > 0;
   if (partitioning.isUsed) reserveCalls(commands, queries, handlers, module.relay ?? "relay");
   const versions = new StateVersions(module);
@@ -51,39 +52,27 @@ export function start(module: Module, { name, version, strict }: Settings): void
   });
 }
 
+/** Throws if two declarations would share their stored keys, or clients could not tell them apart. */
 function checkDeclarations(): void {
-  const { collections, stored, errors, requests } = registry;
+  const { collections, stored, schedules, errors, requests } = registry;
+  const namesOf = (declarations: { name: string }[]) => declarations.map(({ name }) => name);
   const indexes = collections.flatMap((collection) => collection.indexes);
   const withTimers = stored.filter(({ kind }) => kind === "timers" || kind === "jobs");
-  checkDistinct(
-    [...collections, ...indexes].map((it) => it.name),
-    "collections or indexes have the name",
-  );
-  checkDistinct(
-    withTimers.map((it) => it.name),
-    "timers or jobs have the name",
-  );
-  checkDistinct(
-    registry.schedules.map((it) => it.name),
-    "schedules have the name",
-  );
-  checkDistinct(
-    errors.map((it) => it.definition.name),
-    "errors have the name",
-  );
-  checkDistinct(
-    errors.map((it) => it.definition.code),
-    "errors have the code",
-  );
-  if (requests.length > 1 && requests.some((it) => it.variant === undefined)) {
+  const errorDefinitions = errors.map(({ definition }) => definition);
+  const errorCodes = errorDefinitions.map(({ code }) => code);
+  const variants = requests.map(({ variant }) => variant);
+
+  checkDistinct(namesOf([...collections, ...indexes]), "collections or indexes have the name");
+  checkDistinct(namesOf(withTimers), "timers or jobs have the name");
+  checkDistinct(namesOf(schedules), "schedules have the name");
+  checkDistinct(namesOf(errorDefinitions), "errors have the name");
+  checkDistinct(errorCodes, "errors have the code");
+  if (variants.length > 1 && variants.includes(undefined)) {
     throw new TypeError(
       "the module has several kinds of jobs or requests, so give each the option `variant`",
     );
   }
-  checkDistinct(
-    requests.map((it) => it.variant),
-    "jobs or requests have the variant",
-  );
+  checkDistinct(variants, "jobs or requests have the variant");
 }
 
 function checkDistinct(values: unknown[], what: string): void {

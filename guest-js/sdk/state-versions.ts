@@ -1,19 +1,23 @@
-// The state versions from which a module can come, and to which it can go back.
+// Decides from which state versions a module can take over the data, and to which it can roll back.
+//
+// The data moves between state versions in two ways. A *migration* is a function of the author that converts the
+// data while commands wait, and a deployment runs at most one. An *upgrade* converts the rows of one table when they
+// are read (store/row-versions.ts), so versions that differ only by upgrades need no migration.
 
 import { Refusal } from "./errors.ts";
 import type { Module } from "./module.ts";
 import { registry } from "./registry.ts";
 import type { Migration } from "./store/migration.ts";
 
-/** A migration, and the state version on this module's side of it. */
 interface DeclaredMigration {
   readonly migrate: Migration;
+  /** The state version at the migration's newer end. By default, a migration spans one version. */
   readonly own: number;
 }
 
+/** The key is the state version at a migration's older end. */
 type Migrations = ReadonlyMap<number, DeclaredMigration>;
 
-/** The author's migrations, and the upgrades of the tables, which need no migration. */
 export class StateVersions {
   readonly current: number;
   /** The state versions that differ from the current one only by upgrades, oldest first. */
@@ -34,14 +38,20 @@ export class StateVersions {
         );
       }
     }
+    this.#findUpgradePaths();
+  }
+
+  /** Walks back from the current version, as long as each step is made of upgrades and has no migration. */
+  #findUpgradePaths(): void {
     const upgrades = registry.stored.flatMap(({ versions }) => versions?.upgrades ?? []);
-    let goesBack = true;
-    for (let earlier = stateVersion - 1; !this.#up.has(earlier); earlier--) {
+    let canGoBack = true;
+    for (let earlier = this.current - 1; !this.#up.has(earlier); earlier--) {
       const step = upgrades.filter(({ version }) => version === earlier + 1);
       if (step.length === 0) break;
       this.upgradesFrom.unshift(earlier);
-      goesBack &&= step.every(({ back }) => back) && !this.#down.has(earlier);
-      if (goesBack) this.#goesBackTo.unshift(earlier);
+      const lacksWayBack = step.some(({ back }) => !back);
+      if (lacksWayBack || this.#down.has(earlier)) canGoBack = false;
+      if (canGoBack) this.#goesBackTo.unshift(earlier);
     }
   }
 
@@ -66,12 +76,11 @@ export class StateVersions {
     };
   }
 
-  /** Only one migration runs. So this refuses a migration that would leave out another one, or an upgrade. */
+  /** Returns the migration from or to the version `other`. Refuses one that would skip a migration or an upgrade. */
   #find(migrations: Migrations, direction: "from" | "to", other: number): Migration {
     const found = migrations.get(other);
     if (!found) throw new Refusal(Refusal.NO_MIGRATION, `no migration ${direction} state version ${other}`);
-    const isSkipped = (version: number) => other < version && found.own <= version && version < this.current;
-    const skipped = [...migrations.keys()].find(isSkipped);
+
     const whole = `${other}: { ${direction === "from" ? "to" : "from"}: ${this.current}, migrate }`;
     const refusal = (what: string, first: number) =>
       new Refusal(
@@ -79,8 +88,13 @@ export class StateVersions {
         `the migration ${direction} ${other} would skip ${what}: ` +
           `deploy state version ${first} first. If it goes all the way, write ${whole}`,
       );
+
+    const isSkipped = (version: number) => other < version && found.own <= version && version < this.current;
+    const skipped = [...migrations.keys()].find(isSkipped);
     if (skipped !== undefined) throw refusal(`the one ${direction} ${skipped}`, skipped);
-    // The migration writes rows of the newest version. On the way back, it reads them.
+
+    // A migration writes rows of a table's newest version, or reads them on the way back. So it would bypass a later
+    // upgrade, unless that upgrade is undone first.
     for (const { versions } of registry.stored) {
       if (!versions || versions.newest <= found.own) continue;
       if (direction === "to" && versions.goesBackTo(other)) continue;

@@ -36,7 +36,7 @@ export interface ModuleOptions {
 }
 
 export interface UpgradeOptions extends ModuleOptions {
-  /** Places whose data this and later upgrades may lose or reinterpret, as with `--accept cards.remark`. */
+  /** Collections and fields whose data this and later upgrades may lose or reinterpret, as with `--accept cards.remark`. */
   accept?: string[];
 }
 
@@ -60,10 +60,10 @@ interface Sender {
   user?: { id: string; claims: Record<string, Json> } | "visitor";
 }
 
-/** `onDone` may submit further jobs. */
+/** `work` fails after this many jobs, because `onDone` could submit new ones forever. */
 const JOBS_AT_ONCE_MAX = 10_000;
 
-let clusters = 0;
+let lastClusterId = 0;
 
 function pathOf({ module }: ModuleOptions): string {
   const main = environment("QUORATE_MODULE");
@@ -101,6 +101,7 @@ export class Client<C extends Commands, Q extends Queries> {
     return (await this.step({ step, payload, ...this.sender })) as string;
   }
 
+  /** Sends one step to the simulator's process, and returns its result or throws its failure. */
   protected async step(step: object): Promise<unknown> {
     const answer = await send({ sim: this.cluster.id, ...step });
     this.cluster.time = answer.time / 1000;
@@ -111,6 +112,7 @@ export class Client<C extends Commands, Q extends Queries> {
     return answer.ok;
   }
 
+  /** Returns an object with a typed method for each command, or for each query. */
   private methods(step: "call" | "query", calls: Calls): unknown {
     const methods = [...calls.functions].map(([key, callee]) => {
       const method = async (given: unknown) => {
@@ -145,17 +147,22 @@ export class Session<C extends Commands, Q extends Queries> extends Client<C, Q>
       id: number;
       payload: string;
     }[];
-    const seen = this.received;
-    const requests = pending.flatMap(({ id, payload }) => {
+    const requests: unknown[] = [];
+    for (const { id, payload } of pending) {
       const json = parse(payload);
-      if (seen.has(id) || (variant !== undefined && !(isObject(json) && variant in json))) return [];
-      seen.add(id);
+      const isOfKind = variant === undefined || (isObject(json) && variant in json);
+      if (!isOfKind || this.received.has(id)) continue;
+      this.received.add(id);
       const request = decode(type, json);
-      return [variant === undefined ? request : (request as Record<string, unknown>)[variant]];
-    });
-    const other = pending.findIndex(({ id }) => !seen.has(id));
-    const last = pending[(other < 0 ? pending.length : other) - 1];
-    if (last) await this.step({ step: "acknowledge", session: this.session, id: last.id });
+      requests.push(variant === undefined ? request : (request as Record<string, unknown>)[variant]);
+    }
+    // An acknowledgement covers all earlier requests, so it must stop before the first one that was not returned.
+    let upTo: number | undefined;
+    for (const { id } of pending) {
+      if (!this.received.has(id)) break;
+      upTo = id;
+    }
+    if (upTo !== undefined) await this.step({ step: "acknowledge", session: this.session, id: upTo });
     return requests as T[];
   }
 
@@ -198,11 +205,8 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
 
   /** Opens a session. The capability `quorate.client` sets the name for `cx.caller`. */
   async session(capabilities: Record<string, string> = {}): Promise<Session<C, Q>> {
-    return new Session(
-      this.module,
-      this.cluster,
-      (await this.step({ step: "session", capabilities })) as string,
-    );
+    const session = (await this.step({ step: "session", capabilities })) as string;
+    return new Session(this.module, this.cluster, session);
   }
 
   /** Does all waiting jobs as their worker, and returns their payloads. An exception is a failed attempt. */
@@ -210,8 +214,9 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     { interface: jobs }: TypedJobs<J, R>,
     handler: (payload: J, job: JobAttempt) => NoInfer<R | Promise<R>>,
   ): Promise<J[]> {
-    const client: Record<string, string> = jobs.worker === undefined ? {} : { "quorate.client": jobs.worker };
-    const session = await this.session({ [WORK_ON]: jobs.name, ...client });
+    const capabilities: Record<string, string> = { [WORK_ON]: jobs.name };
+    if (jobs.worker !== undefined) capabilities["quorate.client"] = jobs.worker;
+    const session = await this.session(capabilities);
     const type = t.object({
       id: t.u64(),
       key: t.string(),
@@ -221,15 +226,16 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     const requests = new Requests(type, { variant: jobs.tag });
     const payloads: J[] = [];
     try {
-      for (let [job] = await session.receive(requests); job; [job] = await session.receive(requests)) {
+      for (;;) {
+        // The session has one slot, so it gets one job at a time.
+        const [job] = await session.receive(requests);
+        if (!job) break;
         const payload = job.payload as J;
-        if (payloads.push(payload) > JOBS_AT_ONCE_MAX) throw new SimulationError("the jobs do not end");
-        await attempt(
-          jobs,
-          job,
-          (it) => handler(payload, it),
-          (json) => session.send("call", json),
-        );
+        payloads.push(payload);
+        if (payloads.length > JOBS_AT_ONCE_MAX) throw new SimulationError("the jobs do not end");
+        const run = (current: JobAttempt) => handler(payload, current);
+        const report = (json: string) => session.send("call", json);
+        await attempt(jobs, job, run, report);
       }
     } finally {
       await session.close();
@@ -268,7 +274,7 @@ export class Simulation<C extends Commands, Q extends Queries> extends Client<C,
     module: Module<C, Q>,
     options: SimulationOptions,
   ) {
-    const simulation = new Simulation(module, { id: ++clusters, time: 0, fuel: 0, logs: [] }, {});
+    const simulation = new Simulation(module, { id: ++lastClusterId, time: 0, fuel: 0, logs: [] }, {});
     await simulation.step({ ...options, step: "start", module: pathOf(options) });
     return simulation;
   }

@@ -1,4 +1,5 @@
-// For random types and changes of them, the deployment is refused, or every old value reads as before.
+// Changes random stored types in random ways (changes/cases.ts). For each change, either the deployment is refused, or
+// the old value reads as before.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -11,12 +12,14 @@ test("a deployment names each collection that would not read as before, and no h
   const old = await simulate(before, { module: "changes-1" });
   await old.call.fill();
   const refusal = await old.upgrade(after, { module: "changes-2" }).then(() => "", String);
-  const accept = [...refusal.matchAll(/^ {2}(seed-\S+):/gm)].map((match) => match[1] as string);
-  const refused = new Set(accept.map((place) => place.split(".")[0]));
-  const sim = await old.upgrade(after, { module: "changes-2", accept });
+  // The refusal has an indented line for each field path, such as `  seed-7.remark: ...`.
+  const fieldPaths = [...refusal.matchAll(/^ {2}(seed-\S+):/gm)].map((match) => match[1] as string);
+  const refused = new Set(fieldPaths.map((path) => path.split(".")[0]));
+  const sim = await old.upgrade(after, { module: "changes-2", accept: fieldPaths });
 
-  const silent = (await sim.query.changed()).filter((name) => !refused.has(name));
-  assert.deepEqual(silent, []);
-  const hindered = cases.filter(({ name, isEasy }) => isEasy && refused.has(name)).map(({ name }) => name);
-  assert.deepEqual(hindered, []);
+  const changedSilently = (await sim.query.changed()).filter((name) => !refused.has(name));
+  assert.deepEqual(changedSilently, []);
+  const harmless = cases.filter(({ isHarmless }) => isHarmless).map(({ name }) => name);
+  const refusedNeedlessly = harmless.filter((name) => refused.has(name));
+  assert.deepEqual(refusedNeedlessly, []);
 });

@@ -6,6 +6,7 @@ import { simulate } from "quorate/test";
 import board1 from "./modules/board-1.ts";
 import board2 from "./modules/board-2.ts";
 
+/** Starts the first version of the board, with data in all its collections. */
 async function filled() {
   const sim = await simulate(board1, { module: "board-1" });
   await sim.call.fill();
@@ -15,6 +16,7 @@ async function filled() {
 test("a refusal names each place that is not dropped, its row, and a remedy in TypeScript", async () => {
   const upgraded = (await filled()).upgrade(board2, { module: "board-2", argument: "forgetful" });
   const refusal = await upgraded.then(() => "", String);
+  // The refusal has an indented line for each collection or field that would be lost.
   assert.deepEqual(refusal.match(/(?<=^ {2})\S+(?=:)/gm), ["ids", "cards.remark"]);
   assert.match(
     refusal,
@@ -32,6 +34,7 @@ test("sequences, items, jobs and timers can be renamed", async () => {
   assert.deepEqual(await sim.call.look(), [2, "onwards", "hello"]);
   const names = (await sim.data()).map(([key]) => key.split("\0")[0]);
   assert.deepEqual([...new Set(names)], ["letters", "numbers", "slogan"]);
+  // `look` has cancelled the timer 11. The timer 12 repeats under its new name.
   await sim.advance(1500);
   assert.deepEqual(
     (await sim.timers()).map(({ key }) => key),

@@ -1,3 +1,6 @@
+// Partitions, and messages between services. In modules/orders.ts, the amount of a charge decides whether its receiver
+// takes it, refuses it or traps.
+
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
@@ -9,6 +12,7 @@ import bank from "./modules/partitioned.ts";
 
 const LARGE = 2n ** 64n - 1n;
 
+/** Starts a sender with this name, and the receiver `billing`. Both run the same module. */
 async function start(sender = "orders") {
   const services = new Services();
   const shop = await services.add(sender, orders, { module: "orders", partitions: 2 });
@@ -23,11 +27,14 @@ test("calls give the same answers and stored bytes as in Rust", async () => {
     await simulate(bank, { module: "partitioned" }),
   ];
   const steps = JSON.parse(readFileSync("tests/messages.json", "utf8"));
-  // Marks and times have 16 digits, and depend on the position in the log.
+  // Marks and times have 16 digits. They depend on the position in the log, so they differ from those in the file.
   const VARYING = /[0-9a-f]{16}/g;
+  // For each such value in the file, the one that this run had in the same position when it first appeared.
   const own = new Map<string, string>();
-  const translate = (json: unknown) => JSON.stringify(json).replace(VARYING, (it) => own.get(it) ?? it);
+  const translate = (json: unknown) =>
+    JSON.stringify(json).replace(VARYING, (theirs) => own.get(theirs) ?? theirs);
   const text = (bytes: string) => Buffer.from(bytes, "latin1").toString();
+  // A step is a `call` or a `query` with its result `ok` or its error, or it lists the stored `data`.
   for (const { partition, call, query, data, ok, code, error } of steps) {
     const sim = sims[partition - 1] as (typeof sims)[0];
     const result = data
@@ -38,7 +45,8 @@ test("calls give the same answers and stored bytes as in Rust", async () => {
       continue;
     }
     const ours = (await result).match(VARYING) ?? [];
-    for (const [at, theirs] of (JSON.stringify(data ?? ok).match(VARYING) ?? []).entries()) {
+    const inFile = JSON.stringify(data ?? ok).match(VARYING) ?? [];
+    for (const [at, theirs] of inFile.entries()) {
       if (!own.has(theirs)) own.set(theirs, ours[at] ?? "");
     }
     assert.equal(await result, translate(data ?? ok));
@@ -109,7 +117,7 @@ test("messages for the former partitions of a receiver are returned without it",
   await send("return", { partition: 1, "up-to": 1, "without-receiver": true });
   assert.match(`${await sim.query.state(7n)}`, /an operator has returned/);
   const { count, stopped } = await send("route", { count: 2, limit: 1 });
-  assert.deepEqual([count, stopped], [2, null]);
+  assert.deepEqual({ count, stopped }, { count: 2, stopped: null });
 });
 
 test("a sender that the handler does not name stops the pair", async () => {
@@ -121,10 +129,8 @@ test("a sender that the handler does not name stops the pair", async () => {
 test("only the relay carries messages, and users reach no reserved call", async () => {
   const sim = await simulate(orders, { module: "orders" });
   const route = '{"quorate.route":{"service":"billing","count":1,"limit":1}}';
-  const [relay, other] = [
-    await sim.session({ "quorate.client": "relay" }),
-    await sim.session({ "quorate.client": "a" }),
-  ];
+  const relay = await sim.session({ "quorate.client": "relay" });
+  const other = await sim.session({ "quorate.client": "a" });
   await assert.rejects(other.send("call", route), { code: Refusal.FORBIDDEN });
   await assert.rejects(sim.asUser("ann").send("query", '{"quorate.place":null}'), {
     code: Refusal.FORBIDDEN,
@@ -152,7 +158,7 @@ test("init knows the place, and without one it keeps the cluster from becoming a
   const options = { module: "orders", argument: "old\0é" };
   const shop = await new Services().add("orders", orders, { ...options, partitions: 3 });
   for (const order of [1n, 2n, 3n, 4n]) assert.equal(await shop.query.state(order), options.argument);
-  const data = await Promise.all(shop.partitions.map((it) => it.data()));
+  const data = await Promise.all(shop.partitions.map((partition) => partition.data()));
   assert.equal(data.flat().filter(([key]) => key.startsWith("states")).length, 4);
 
   const place = '{"quorate.place":{"service":"orders","partition":1,"count":2}}';
@@ -169,15 +175,14 @@ test("a handler has the fuel for as many rows as a command", async () => {
 });
 
 test("a receiver that has taken a returned message takes none twice", async () => {
-  const [shop, billing] = [
-    await simulate(orders, { module: "orders" }),
-    await simulate(orders, { module: "orders" }),
-  ];
+  const shop = await simulate(orders, { module: "orders" });
+  const billing = await simulate(orders, { module: "orders" });
   const send = async (sim: typeof shop, name: string, args: object) =>
     JSON.parse(
       await sim.send(name === "batch" ? "query" : "call", JSON.stringify({ [`quorate.${name}`]: args })),
     );
   const to = { service: "billing", partition: 1 };
+  // Carries a batch as a relay does. Returns the acknowledgement, without sending it.
   const deliver = async () => {
     const { pair, messages } = await send(shop, "batch", { ...to, limit: 9 });
     const from = { service: "orders", partition: 1 };
@@ -186,13 +191,16 @@ test("a receiver that has taken a returned message takes none twice", async () =
   };
   await send(shop, "route", { service: "billing", count: 1, limit: 9 });
   for (const cents of [1, 2, 9000]) await shop.call.buy({ order: 7n, cents });
+  // The receiver takes all three, but the sender does not hear of that, and returns the first.
   await deliver();
   await send(shop, "return", { ...to, "up-to": 1, "without-receiver": true });
   const { stopped } = await send(shop, "acknowledge", await deliver());
   assert.match(stopped, /^the receiver is back.* 1 to 1 were given up without the receiver/);
   await send(shop, "resume", to);
   const { done, waiting } = await send(shop, "acknowledge", await deliver());
-  assert.deepEqual([done.number, waiting, await shop.query.state(7n)], [3, 0, "1: above the limit"]);
+  assert.equal(done.number, 3);
+  assert.equal(waiting, 0);
+  assert.equal(await shop.query.state(7n), "1: above the limit");
 });
 
 test("used data cannot become a partition, and a deployment does not lose waiting messages", async () => {

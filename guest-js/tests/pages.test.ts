@@ -1,4 +1,5 @@
-// Pages with a fixed end. `guest-sdk/tests/collections/pages.rs` expects the same cursors.
+// Pages with a fixed end, `until`, as a live list uses them. A cursor is the hexadecimal key of a page's last item.
+// `guest-sdk/tests/collections/pages.rs` expects the same cursors.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -32,9 +33,11 @@ for (const view of ["up", "down", "odd"] as const) {
   test(`live pages have neither gaps nor repeats: ${view}`, async () => {
     const sim = await simulate(pages, { module: "pages" });
     const model = new Set<number>();
+    // The end of each page that the client shows. The last page is open.
     const ends: (string | null)[] = [null];
     let state = 7;
     for (let step = 0; step < 60; step++) {
+      // Adds or removes a pseudo-random id.
       state = (state * 48_271) % 0x7fff_ffff;
       const id = state % 32;
       if (model.delete(id)) await sim.call.remove(id);
@@ -45,10 +48,11 @@ for (const view of ["up", "down", "odd"] as const) {
       const shown: number[] = [];
       for (let at = 0; at < ends.length; at++) {
         const { items, next } = await sim.query.page({ view, after: ends[at - 1], until: ends[at] });
+        // The page has grown too large, and is split.
         if (next !== ends[at]) ends.splice(at, 0, next);
         shown.push(...items);
       }
-      const expected = [...model].filter((it) => view !== "odd" || it % 2 === 1).sort((a, b) => a - b);
+      const expected = [...model].filter((kept) => view !== "odd" || kept % 2 === 1).sort((a, b) => a - b);
       assert.deepEqual(shown, view === "down" ? expected.reverse() : expected);
     }
     assert.ok(ends.length > 3);

@@ -8,9 +8,12 @@ import rows from "./modules/rows.ts";
 
 test("insert neither overwrites a row nor gives an id twice", async () => {
   const sim = await simulate(rows, { module: "rows" });
-  assert.deepEqual([await sim.call.add("a"), await sim.call.add("a")], [1, Refusal.NOT_UNIQUE]);
+  assert.equal(await sim.call.add("a"), 1);
+  // `add` catches the refusal, and returns its code. The failed insert must use up no id.
+  assert.equal(await sim.call.add("a"), Refusal.NOT_UNIQUE);
   await sim.call.remove(1);
   assert.equal(await sim.call.add("b"), 2);
+  // These rows bypass the sequence.
   for (const id of [3, 7]) await sim.call.put(id);
   assert.equal(await sim.call.add("c"), 8);
   assert.deepEqual((await sim.data()).at(-1), ["ids\0", "8"]);

@@ -32,11 +32,13 @@ test("a schedule begins, changes and ends with deployments", async () => {
   await sim.upgrade(second, { module: "schedules-2" });
   await sim.advance(24 * HOUR);
   assert.deepEqual(await sim.query.hours(), [8, 10]);
+  // Deployments back and forth must not double a run.
   await sim.upgrade(first, { module: "schedules-1" });
   await sim.upgrade(second, { module: "schedules-2" });
   await sim.upgrade(first, { module: "schedules-1" });
   await sim.advance(48 * HOUR);
   assert.deepEqual(await sim.query.hours(), [8, 10, 56, 80]);
+  // The timer of the removed schedule fires in February, and is dropped silently.
   await sim.advance(31 * 24 * HOUR);
   assert.equal((await sim.timers()).length, 1);
   assert.deepEqual(sim.logs, []);
@@ -57,7 +59,8 @@ test("noon in a time zone is noon for Intl", () => {
   ]) {
     const cron = parseCron(`CRON_TZ=${timeZone} 0 12 * * *`, assert.fail);
     const format = new Intl.DateTimeFormat("en-GB", { timeZone, timeStyle: "short" });
-    for (let day = 0, minute = Date.UTC(2027, 0) / 60_000; day < 3000; day++) {
+    let minute = Date.UTC(2027, 0) / 60_000;
+    for (let day = 0; day < 3000; day++) {
       const next = nextMinute(cron, minute);
       assert.equal(format.format(next * 60_000), "12:00", timeZone);
       assert.ok(next - minute <= 25 * 60);

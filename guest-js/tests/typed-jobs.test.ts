@@ -1,4 +1,4 @@
-// Jobs whose worker is one function.
+// Typed jobs, whose worker is one function. In modules/payments.ts, `setFault` makes `onDone` and `onFailed` fail.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -26,7 +26,9 @@ test("each kind of jobs has its own worker, and a finished job leaves nothing", 
   await sim.work(charges, async (_, job) => ({ receipt: `r${job.id}` }));
   assert.deepEqual(await sim.query.outcomes(), ["paid 5: r1", `paid ${2n ** 63n}: r2`]);
   const keys = (await sim.data()).map(([key]) => key).filter((key) => !key.startsWith("outcomes"));
-  assert.deepEqual([keys, await sim.timers()], [["charges\0", "mails\0"], []]);
+  // Only the totals of both collections remain.
+  assert.deepEqual(keys, ["charges\0", "mails\0"]);
+  assert.deepEqual(await sim.timers(), []);
 });
 
 test("all attempts of a job have one key, and the last one fails the job", async () => {
@@ -40,7 +42,10 @@ test("all attempts of a job have one key, and the last one fails the job", async
     });
     await sim.advance(2000);
   }
-  assert.match(keys.join(), /^([0-9a-f]{32}),(?!\1)([0-9a-f]{32}),\1,\2$/);
+  const [first, second] = keys;
+  assert.deepEqual(keys, [first, second, first, second]);
+  assert.notEqual(first, second);
+  for (const key of keys) assert.match(key, /^[0-9a-f]{32}$/);
   assert.deepEqual(await sim.query.outcomes(), ["failed: down 2", "failed: down 2"]);
 });
 
@@ -67,7 +72,8 @@ test("a result is kept until onDone succeeds", async () => {
     assert.deepEqual(await sim.work(charges, paid), []);
     await sim.call.setFault({ kind: "none" });
     await sim.advance(60_000);
-    assert.deepEqual([await sim.query.outcomes(), await sim.query.open()], [["paid 5: r"], []]);
+    assert.deepEqual(await sim.query.outcomes(), ["paid 5: r"]);
+    assert.deepEqual(await sim.query.open(), []);
   }
 });
 
@@ -75,6 +81,7 @@ test("a kept result has the bytes of the library for Rust", async () => {
   const sim = await withCharge();
   await sim.call.setFault({ kind: "refusal" });
   await assert.rejects(sim.work(charges, paid));
+  // The entries of the collection after its totals, without their prefix. The idempotency key is random.
   const stored = (await sim.data())
     .filter(([key]) => /^charges\0./s.test(key))
     .map(([key, value]) => [key.slice(8), value.replace(/^[0-9a-f]{32}$/, "KEY")]);

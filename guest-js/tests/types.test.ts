@@ -15,17 +15,21 @@ const start = () => simulate(types, { module: "types" });
 // The library for Rust is checked with the same list.
 test("keys and values have the bytes of the shared list", async () => {
   const sim = await start();
-  for (const { type, json, key } of encodings.flatMap((it) => [it, { ...it, type: `slow-${it.type}` }])) {
+  // Each type has a twin, which the runtime leaves to the library.
+  const cases = encodings.flatMap((encoding) => [encoding, { ...encoding, type: `slow-${encoding.type}` }]);
+  for (const { type, json, key } of cases) {
     const result = await sim.send("call", `{"${type}":${json}}`);
     assert.equal(result, key === undefined ? json : `[[${json},${json}]]`);
-    const stored = (await sim.data()).find(([it]) => toHex(it) === toHex(`${type}\0`) + (key ?? ""));
+    const keyHex = toHex(`${type}\0`) + (key ?? "");
+    const stored = (await sim.data()).find(([storedKey]) => toHex(storedKey) === keyHex);
     assert.equal(Buffer.from(stored?.[1] ?? "", "latin1").toString(), json);
   }
 });
 
 test("tests get values of the types that the module has", async () => {
   const sim = await start();
-  const [large, bytes] = [2n ** 64n - 1n, Uint8Array.of(0, 255)];
+  const large = 2n ** 64n - 1n;
+  const bytes = Uint8Array.of(0, 255);
   assert.deepEqual(await sim.call.u64(large), [[large, large]]);
   assert.deepEqual(await sim.call.bytes(bytes), [[bytes, bytes]]);
   assert.deepEqual(await sim.call.timestamp(1.001), [[1.001, 1.001]]);

@@ -8,6 +8,7 @@ import { update } from "../update.js";
 
 /** @param {Access} access */
 function keysView({ keys }) {
+  // The keys of one name are neighbours, with the newest one last.
   const rows = keys.map((key, index) => ({
     ...key,
     isOld: key.from === "cluster" && keys[index + 1]?.name === key.name,
@@ -25,7 +26,10 @@ function keysView({ keys }) {
   );
 }
 
-/** @param {Access} access */
+/**
+ * Lists the names that have a revoked key, and no valid one.
+ * @param {Access} access
+ */
 function revokedView({ keys, revoked }) {
   const admitted = new Set(keys.map(({ name }) => name));
   const names = [...new Set(revoked.map(({ name }) => name))].filter((name) => !admitted.has(name));
@@ -40,7 +44,8 @@ export function openClients(main, cluster) {
   const content = create("div");
   main.append(heading("Clients", soft(prose("`quorate access` changes them"))), content);
   return async () => {
-    const path = cluster.leader ? "/v1/access" : "/v1/access?stale=true";
+    const isStale = !cluster.leader;
+    const path = isStale ? "/v1/access?stale=true" : "/v1/access";
     /** @type {Access | null} */
     const access = await getFromNode(cluster.readerId(), path).catch((error) => {
       if (hasCode(error, "access-refused")) return null;
@@ -53,7 +58,7 @@ export function openClients(main, cluster) {
     const fileOnly = "The node has `security.file-only`, and admits only its file `clients`.";
     update(content, [
       access["file-only"] && notice("warning", prose(fileOnly)),
-      path.includes("stale") && notice("warning", prose("No node leads, so this list may be old.")),
+      isStale && notice("warning", prose("No node leads, so this list may be old.")),
       panel(keysView(access)),
       heading("Revoked"),
       panel(revokedView(access)),

@@ -130,9 +130,13 @@ const request = (text) =>
  * @param {"del" | "ins"} mark
  */
 function marked(text, other, mark) {
-  const [own, others] = [text, other].map((it) => [...(it.match(/[\p{L}\p{N}]+|./gsu) ?? [])]);
+  /** @param {string} whole */
+  const wordsOf = (whole) => [...(whole.match(/[\p{L}\p{N}]+|./gsu) ?? [])];
+  const own = wordsOf(text);
+  const others = wordsOf(other);
   const shortest = Math.min(own.length, others.length);
-  let [start, end] = [0, 0];
+  let start = 0;
+  let end = 0;
   while (start < shortest && own[start] === others[start]) start += 1;
   while (start + end < shortest && own.at(-1 - end) === others.at(-1 - end)) end += 1;
   const middle = create(mark, {}, own.slice(start, own.length - end).join(""));

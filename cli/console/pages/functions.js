@@ -11,6 +11,7 @@ import { update } from "../update.js";
 
 const CALLS = "quorate_function_calls_total";
 const TIME = "quorate_function_duration_seconds";
+/** The label of the calls whose payload names no known function. */
 const OTHER = "(other)";
 
 /**
@@ -26,7 +27,10 @@ const OTHER = "(other)";
  * @param {Recorder} recorder
  */
 export function openFunctions(main, cluster, recorder) {
-  const [problem, period, commands, queries] = [create("div"), soft(), panel(), panel()];
+  const problem = create("div");
+  const period = soft();
+  const commands = panel();
+  const queries = panel();
   main.append(problem, heading("Commands", period), commands, heading("Queries"), queries);
   main.append(create("p", {}, soft("Times are those in the module. Totals begin when a node starts.")));
   return async () => {
@@ -60,19 +64,48 @@ function rowsOf(kind, totals, recent) {
   for (const series of recent.filter(({ labels }) => labels.kind === kind)) {
     rows.get(series.labels.function)?.recent.push(series);
   }
-  return [...rows.values()]
-    .filter((row) => row.name !== OTHER || calls(row.totals) > 0)
-    .sort((a, b) => Number(a.name === OTHER) - Number(b.name === OTHER) || a.name.localeCompare(b.name));
+  const named = [...rows.values()].filter((row) => row.name !== OTHER);
+  named.sort((a, b) => a.name.localeCompare(b.name));
+  const other = rows.get(OTHER);
+  return other && calls(other.totals) > 0 ? [...named, other] : named;
 }
 
 /**
+ * Returns the number of calls with this outcome, or of all calls.
  * @param {Series[]} series
  * @param {string} [outcome]
  */
-const calls = (series, outcome) => sum(series, CALLS, (it) => !outcome || it.outcome === outcome) ?? 0;
+const calls = (series, outcome) =>
+  sum(series, CALLS, (labels) => !outcome || labels.outcome === outcome) ?? 0;
 
 /** @param {number | null} ms */
 const milliseconds = (ms) => (ms === null ? soft("–") : `${amount(ms)} ms`);
+
+/**
+ * Returns a column with the recent rate of calls, and their total below it. With an `outcome`, it counts only those
+ * failures, and highlights recent ones.
+ * @param {{ title: string, noun: string, outcome?: string }} subject
+ * @param {number} seconds
+ * @returns {Column<Row>}
+ */
+function rateColumn({ title, noun, outcome }, seconds) {
+  /** @param {number} events */
+  const rateView = (events) => {
+    const text = seconds > 0 ? amount(events / seconds) : "–";
+    if (events <= 0) return soft(text);
+    if (!outcome) return text;
+    const tone = outcome === "trapped" ? "bad" : "warning";
+    return create("span", { class: `badge ${tone}` }, text);
+  };
+  return {
+    title,
+    style: "number",
+    value: ({ recent, totals }) => {
+      const total = calls(totals, outcome);
+      return [rateView(calls(recent, outcome)), detail(total > 0 ? plural(total, noun) : count(0))];
+    },
+  };
+}
 
 /**
  * @param {Row[]} rows
@@ -81,24 +114,13 @@ const milliseconds = (ms) => (ms === null ? soft("–") : `${amount(ms)} ms`);
 function functionTable(rows, seconds) {
   /** @param {Row} row */
   const spentMs = ({ recent }) => 1000 * (sum(recent, `${TIME}_sum`) ?? 0);
-  /** @type {(title: string, noun: string, outcome?: string) => Column<Row>} */
-  const rate = (title, noun, outcome) => ({
-    title,
-    style: "number",
-    value: ({ recent, totals }) => {
-      const [events, total] = [calls(recent, outcome), calls(totals, outcome)];
-      const text = seconds > 0 ? amount(events / seconds) : "–";
-      const tone = outcome === "trapped" ? "bad" : "warning";
-      const shown = outcome && events > 0 ? create("span", { class: `badge ${tone}` }, text) : text;
-      return [events > 0 ? shown : soft(text), detail(total > 0 ? plural(total, noun) : count(0))];
-    },
-  });
+
   /** @type {Column<Row>[]} */
   const columns = [
     { title: "Name", value: ({ name }) => create("code", {}, name), style: "wide" },
-    rate("Calls per second", "call"),
-    rate("Errors per second", "error", "application-error"),
-    rate("Traps per second", "trap", "trapped"),
+    rateColumn({ title: "Calls per second", noun: "call" }, seconds),
+    rateColumn({ title: "Errors per second", noun: "error", outcome: "application-error" }, seconds),
+    rateColumn({ title: "Traps per second", noun: "trap", outcome: "trapped" }, seconds),
     {
       title: "Mean time",
       value: (row) => milliseconds(calls(row.recent) > 0 ? spentMs(row) / calls(row.recent) : null),

@@ -154,7 +154,7 @@ export function openLogs(main, cluster) {
   return async () => {
     if (pause.checked) return;
     const { nodes } = cluster;
-    const answers = await Promise.all(nodes.map((it) => collector.fetch(it)));
+    const answers = await Promise.all(nodes.map((source) => collector.fetch(source)));
     const silent = nodes.filter((_, index) => !answers[index]).map(({ id }) => `node ${id}`);
     update(
       missing,

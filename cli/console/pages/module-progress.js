@@ -1,10 +1,11 @@
-// Notices on the work that changes the data: a check, a migration, and the tables' work in the background.
+// The notices on the page Modules that show work in progress: a migration, the check of the data before a deployment,
+// and the background work of tables.
 
 /** @import { ModuleOverview, TableActivity } from "../types.js" */
 import { notice, short } from "../elements.js";
 import { count } from "../format.js";
 
-/** @type {Record<string, string>} */
+/** @type {Record<string, string>} The words for each stage of a check. */
 const STAGES = {
   waiting: "waits for the work in the background",
   trying: "tries the activation on a copy",
@@ -15,19 +16,24 @@ const STAGES = {
 
 /** @param {ModuleOverview} overview */
 export function progressNotices({ migration, check, background = [] }) {
-  const notices = background.flatMap(tableNotices);
-  if (check) {
-    const amount = `${count(check.done)}${check.total === null ? "" : ` of ${count(check.total)}`}`;
-    const stage = STAGES[check.stage] ?? check.stage;
-    notices.unshift(notice("unknown", "The check of ", short(check.hash), ` ${stage}: ${amount}.`));
-  }
-  if (migration) {
-    const { hash, undoing, step, steps } = migration;
-    const total = steps === undefined ? "" : ` of about ${Math.max(steps, step)}`;
-    const progress = `${undoing ? "is being undone" : "runs"}, at step ${step}${total}`;
-    notices.unshift(notice("warning", "The migration to ", short(hash), ` ${progress}. Commands wait.`));
-  }
-  return notices;
+  const notices = [];
+  if (migration) notices.push(migrationNotice(migration));
+  if (check) notices.push(checkNotice(check));
+  return [...notices, ...background.flatMap(tableNotices)];
+}
+
+/** @param {NonNullable<ModuleOverview["migration"]>} migration */
+function migrationNotice({ hash, undoing, step, steps }) {
+  // The number of steps is only an estimate.
+  const total = steps === undefined ? "" : ` of about ${Math.max(steps, step)}`;
+  const progress = `${undoing ? "is being undone" : "runs"}, at step ${step}${total}`;
+  return notice("warning", "The migration to ", short(hash), ` ${progress}. Commands wait.`);
+}
+
+/** @param {NonNullable<ModuleOverview["check"]>} check */
+function checkNotice({ hash, stage, done, total }) {
+  const amount = total === null ? count(done) : `${count(done)} of ${count(total)}`;
+  return notice("unknown", "The check of ", short(hash), ` ${STAGES[stage] ?? stage}: ${amount}.`);
 }
 
 /** @param {TableActivity} activity */
@@ -41,7 +47,7 @@ function tableNotices({ table, work, duplicates }) {
   if (!work) return notices;
   const tasks = work.filling.map((index) => `fills the index ${index}`);
   if (work.oldest < work.newest) tasks.unshift(`converts its rows to version ${work.newest}`);
-  // Commands may add rows after the count.
+  // Commands may add rows after they were counted. Unfinished work must not look complete.
   const progress = `${count(work.done)} of ${count(Math.max(work.total, work.done + 1))} rows`;
   const outlook = work.failing ? "It is stuck, and the logs say why." : "Commands go on.";
   const text = `The table ${table} ${tasks.join(" and ")}: ${progress}. ${outlook}`;

@@ -26,6 +26,13 @@ const getOverview = (node) => getFromNode(node, "/v1/modules");
  */
 const lastActivation = ({ history }, hash) => history.findLast((activation) => activation.hash === hash);
 
+/**
+ * Returns the position in the history at which a module was first active.
+ * @param {ModuleOverview} overview
+ * @param {string | null} hash
+ */
+const firstActivationAt = ({ history }, hash) => history.findIndex((activation) => activation.hash === hash);
+
 /** The steps of a change of the module. They show their progress and their result in `output`. */
 class Deployment {
   /**
@@ -67,8 +74,8 @@ class Deployment {
     }
     const module = target ?? lastActivation(overview, overview.previous);
     if (!module) throw new Error("no other module was active before");
-    const first = (/** @type {string | null} */ hash) => overview.history.findIndex((it) => it.hash === hash);
-    if (!target && first(module.hash) > first(overview.active)) {
+    // After a rollback, the previous module is the newer one. A second rollback must not go forward again.
+    if (!target && firstActivationAt(overview, module.hash) > firstActivationAt(overview, overview.active)) {
       throw new Error("the previous module is newer than the active one; choose a module in the history");
     }
     await this.#replace(overview, module, "Roll back to");
@@ -85,36 +92,30 @@ class Deployment {
       return this.#say(`${moduleName(module)} is active already.`);
     }
     this.#say(`The leader checks ${moduleName(module)} against the clients and the data.`);
-    /** @type {ModuleCheck} */
-    const { changes, data, pause } = await this.#whenCompiled(module.hash, "check", overview.active).catch(
-      (error) => {
-        if (!hasCode(error, "not-found")) throw error;
-        return { changes: [], data: { error: "the leader is too old for this check", unlisted: [] } };
-      },
-    );
-    /** @param {string} impact */
-    const clients = (impact) =>
-      changes.filter((it) => it.impact === impact).map(({ place, text }) => `Clients: ${place} ${text}`);
-    const problems = [...clients("breaks"), ...dataProblems(data)];
-    const warnings = [...clients("may-break"), ...dataWarnings(data)];
-    const [active, before] = [overview.active, module.hash].map((hash) => lastActivation(overview, hash));
-    const [from, to] = [active?.["state-version"], module["state-version"]];
-    const agrees = await ask(
-      `${verb} ${moduleName(module)}?`,
-      `${verb === "Deploy" ? verb : "Roll back"}${problems.length > 0 ? " anyway" : ""}`,
-      facts({
-        Replaces: active && moduleName(active),
-        "Last activated": before && dateAndTime(before.time),
-        Data: active && (from === to ? "stays as it is" : `is migrated from state version ${from} to ${to}`),
-        "Commands wait": pause && pause.steps > 1 && `about ${(pause.milliseconds / 1000).toFixed(1)} s`,
-      }),
-      problems.length > 0 && notice("bad", list(problems)),
-      warnings.length > 0 && notice("warning", list(warnings)),
-    );
+    const check = await this.#check(module, overview.active);
+    const agrees = await askToReplace(overview, module, check, verb);
     if (!agrees) return this.#say("Nothing was changed.");
-    // Only a leader that refuses such a module by itself knows these options.
-    const accept = data?.changes?.map(({ place }) => place);
-    return this.#activate(module, overview.active, data?.hint ? { "skip-data-check": true } : { accept });
+    return this.#activate(module, overview.active, consentTo(check.data));
+  }
+
+  /**
+   * @param {ModuleName} module
+   * @param {string | null} expected
+   * @returns {Promise<ModuleCheck>}
+   */
+  async #check(module, expected) {
+    try {
+      return await this.#whenCompiled(module.hash, "check", expected);
+    } catch (error) {
+      if (!hasCode(error, "not-found")) throw error;
+      const data = {
+        error: "the leader is too old for this check",
+        unlisted: [],
+        values: "0",
+        complete: false,
+      };
+      return { changes: [], data };
+    }
   }
 
   /**
@@ -145,8 +146,10 @@ class Deployment {
         return await postToNode(this.cluster.leaderId(), `/v1/modules/${hash}/${action}`, options);
       } catch (error) {
         // The check of large data outlasts a request, and the next request joins it.
-        const { check } = hasCode(error, "unreachable") ? await getOverview(this.cluster.leaderId()) : {};
-        if (check?.hash === hash) continue;
+        if (hasCode(error, "unreachable")) {
+          const { check } = await getOverview(this.cluster.leaderId());
+          if (check?.hash === hash) continue;
+        }
         if (!hasCode(error, "module-not-ready") || performance.now() > end) throw error;
         this.#say(messageOf(error));
       }
@@ -155,11 +158,58 @@ class Deployment {
   }
 }
 
+/**
+ * Shows the result of the check, and asks whether to go on.
+ * @param {ModuleOverview} overview
+ * @param {ModuleName & { "state-version": number }} module
+ * @param {ModuleCheck} check
+ * @param {"Deploy" | "Roll back to"} verb
+ */
+function askToReplace(overview, module, { changes, data, pause }, verb) {
+  /** @param {string} impact */
+  const clientChanges = (impact) =>
+    changes
+      .filter((change) => change.impact === impact)
+      .map(({ place, text }) => `Clients: ${place} ${text}`);
+  const problems = [...clientChanges("breaks"), ...dataProblems(data)];
+  const warnings = [...clientChanges("may-break"), ...dataWarnings(data)];
+  const active = lastActivation(overview, overview.active);
+  const earlier = lastActivation(overview, module.hash);
+  const from = active?.["state-version"];
+  const to = module["state-version"];
+  const action = verb === "Deploy" ? "Deploy" : "Roll back";
+  return ask(
+    `${verb} ${moduleName(module)}?`,
+    problems.length > 0 ? `${action} anyway` : action,
+    facts({
+      Replaces: active && moduleName(active),
+      "Last activated": earlier && dateAndTime(earlier.time),
+      Data: active && (from === to ? "stays as it is" : `is migrated from state version ${from} to ${to}`),
+      "Commands wait": pause && pause.steps > 1 && `about ${(pause.milliseconds / 1000).toFixed(1)} s`,
+    }),
+    problems.length > 0 && notice("bad", list(problems)),
+    warnings.length > 0 && notice("warning", list(warnings)),
+  );
+}
+
+/**
+ * Returns the options with which the leader activates a module despite the problems of its data. Only a leader that
+ * refuses such a module by itself knows these options, so each is sent only if the check has reported its cause.
+ * @param {ModuleCheck["data"]} data
+ */
+function consentTo(data) {
+  if (data?.hint) return { "skip-data-check": true };
+  return { accept: data?.changes?.map(({ place }) => place) };
+}
+
 /** @param {ModuleCheck["data"]} data */
 function dataProblems(data) {
-  if (data?.changes)
+  if (data?.changes) {
     return data.changes.map(({ place, text, remedy }) => `Data: ${place}: ${text} (${remedy})`);
-  return data?.error ? [`Data: ${data.error}${data.hint ? ` (${data.hint})` : ""}`] : [];
+  }
+  if (!data?.error) return [];
+  const hint = data.hint ? ` (${data.hint})` : "";
+  return [`Data: ${data.error}${hint}`];
 }
 
 /**
@@ -167,7 +217,8 @@ function dataProblems(data) {
  * @param {Cluster} cluster
  */
 export function openModules(main, cluster) {
-  const [state, output] = [create("div"), create("div", { "aria-live": "polite" })];
+  const state = create("div");
+  const output = create("div", { "aria-live": "polite" });
   const deployment = new Deployment(cluster, output);
   const file = create("input", { type: "file", accept: ".wasm", onchange: () => output.replaceChildren() });
   const chosen = () => {

@@ -49,7 +49,7 @@ export function openOverview(main, cluster, recorder) {
   const drawCharts = () =>
     update(
       charts,
-      CHARTS.map((it) => chart(it, recorder.samples, pointer)),
+      CHARTS.map((definition) => chart(definition, recorder.samples, pointer)),
     );
   return async () => {
     update(figures, mainFigures(cluster));

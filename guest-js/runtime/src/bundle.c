@@ -7,10 +7,12 @@
 
 #define SOURCE_MARK '\1'
 
-/* It stays in memory, for `Function.prototype.toString`. NULL in a module that has no room for it. */
+/* The text of the bundle stays in memory, for `Function.prototype.toString`. NULL in a module that has no room for it. */
 static const char *bundle_source;
 
-/* Replaces the source of the inner functions of `outer`. They are between `begin` and `end`. */
+/* Replaces the source of each function inside `outer` with a reference. QuickJS does not record where a function
+ * begins, so this searches for its text between `begin` and `end`, the part of the bundle that contains `outer`.
+ */
 static void share_sources(JSContext *ctx, JSFunctionBytecode *outer, const char *begin, const char *end) {
     const char *previous = begin;
     for (int i = 0; i < outer->cpool_count; i++) {
@@ -34,7 +36,7 @@ static void share_sources(JSContext *ctx, JSFunctionBytecode *outer, const char 
     }
 }
 
-/* Returns the bytecode of `bundle_source`. */
+/* Returns the bytecode of `bundle_source`. `length` is that of the source, and afterwards that of the bytecode. */
 static uint8_t *compile_bundle(JSContext *ctx, size_t *length) {
     int flags = JS_EVAL_FLAG_STRICT | JS_EVAL_FLAG_COMPILE_ONLY;
     JSValue function = JS_Eval(ctx, bundle_source, *length, BUNDLE, flags);
@@ -45,6 +47,7 @@ static uint8_t *compile_bundle(JSContext *ctx, size_t *length) {
     return bytecode;
 }
 
+/* Replaces `Function.prototype.toString`, and follows the reference into the bundle. */
 static JSValue function_to_string(JSContext *ctx, JSValueConst self, int count, JSValueConst *arguments) {
     JSFunctionBytecode *function = JS_GetFunctionBytecode(self);
     if (!function || !function->source || function->source[0] != SOURCE_MARK)
@@ -52,7 +55,7 @@ static JSValue function_to_string(JSContext *ctx, JSValueConst self, int count, 
     if (!bundle_source) return JS_NewString(ctx, "function () { [bytecode] }");
     const char *at = function->source + 1;
     uint32_t offset = take_decimal(&at);
-    at++;
+    at++; /* The space. */
     return JS_NewStringLen(ctx, bundle_source + offset, take_decimal(&at));
 }
 
@@ -60,6 +63,7 @@ static JSValue function_to_string(JSContext *ctx, JSValueConst self, int count, 
 static JSValue run_bundle(JSContext *ctx, uint8_t *bytecode, size_t length) {
     JS_SetPropertyStr(ctx, ctx->function_proto, "toString", JS_NewCFunction(ctx, function_to_string, "toString", 0));
     JSValue function = JS_ReadObject(ctx, bytecode, length, JS_READ_OBJ_BYTECODE);
+    /* Freed memory becomes a part of the module too. */
     memset(bytecode, 0, length);
     free(bytecode);
     return JS_IsException(function) ? function : JS_EvalFunction(ctx, function);

@@ -2,7 +2,7 @@
 
 /* File name of the bundle in stack traces. */
 #define BUNDLE "quorate:bundle"
-/* A node cuts longer texts. */
+/* A node truncates longer messages. */
 #define TEXT_BYTES_MAX 4096
 #define MESSAGE_BYTES_MAX 2048
 #define FRAMES_MAX 8
@@ -10,7 +10,7 @@
 /* Who has written a file. The library includes the globals that the build supplies. */
 enum { BY_AUTHOR, BY_LIBRARY, BY_PACKAGE };
 
-/* The start of a part of the bundle whose lines are consecutive lines of the source. snapshot.mjs writes these.
+/* The start of a part of the bundle whose lines are consecutive lines of the source. positions.mjs writes these.
  * A part without a source has `source_line` 0.
  */
 typedef struct {
@@ -30,7 +30,7 @@ typedef struct {
 
 static SourceMap source_map;
 
-/* Needs no allocation, because the memory may be full. */
+/* The message with which the call ends. It needs no allocation, because the memory may be full. */
 static struct {
     char bytes[TEXT_BYTES_MAX];
     size_t length;
@@ -51,18 +51,20 @@ static void add_position_to_report(const Position *position) {
     add_to_report(digits, u32toa(digits, position->source_line));
 }
 
+/* Reads a number, and moves `at` past it. */
 static uint32_t take_decimal(const char **at) {
     uint32_t number = 0;
     while (is_digit(**at)) number = 10 * number + (*(*at)++ - '0');
     return number;
 }
 
+/* Returns the source position for a position in the bundle, by a binary search. */
 static Position find_position(uint32_t line, uint32_t column) {
     size_t low = 0, high = source_map.count;
     while (low < high) {
         size_t middle = (low + high) / 2;
-        const Position *it = &source_map.table[middle];
-        if (it->line < line || (it->line == line && it->column <= column)) low = middle + 1;
+        const Position *row = &source_map.table[middle];
+        if (row->line < line || (row->line == line && row->column <= column)) low = middle + 1;
         else high = middle;
     }
     Position position = low ? source_map.table[low - 1] : (Position){0};
@@ -78,7 +80,7 @@ static Position take_position(const char **at) {
     return find_position(line, take_decimal(at));
 }
 
-/* Adds a text that may contain a stack trace. */
+/* Adds a string that may contain a stack trace, with source positions instead of those in the bundle. */
 static void add_translated_to_report(const char *text, size_t length) {
     const char *end = text + length;
     for (const char *found; (found = strstr(text, BUNDLE ":"));) {
@@ -102,7 +104,7 @@ static Position add_frames_to_report(const char *stack, bool with_libraries) {
         if (!position.source_line) continue;
         bool is_shown = position.origin == BY_AUTHOR || (position.origin == BY_PACKAGE && !frames);
         if (!is_shown && !with_libraries) continue;
-        /* The host shows the innermost one. */
+        /* The innermost frame is not a part of the message: the host gets its file and line separately. */
         if (frames++) {
             add_string_to_report(frames == 2 ? "; called from " : ", ");
             add_position_to_report(&position);

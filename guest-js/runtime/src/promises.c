@@ -1,5 +1,8 @@
-/* Nothing runs after a call has returned. So a promise that is rejected or pending by then stands for work that
- * has failed, or will never be done, and the call must fail too.
+/* Fails a call that leaves a promise behind.
+ *
+ * A module has no event loop, so nothing runs after a call has returned. A promise that is rejected or pending by
+ * then stands for work that has failed, or will never be done. Hooks of QuickJS collect the promises of a call,
+ * and `check_promises` looks at them when the call ends.
  */
 
 /* The promises that were made or rejected since the last check, as JSValues. */
@@ -25,7 +28,7 @@ static void watch_promises(JSRuntime *runtime) {
     JS_SetHostPromiseRejectionTracker(runtime, on_rejection, NULL);
 }
 
-/* Ends the call, or the build, after a rejection that nothing handles. Returns true if work is left. */
+/* Ends the call, or the build, after a rejection that nothing handles. Returns true if anything is pending. */
 static bool check_promises(JSContext *ctx) {
     bool is_pending = JS_IsJobPending(ctx->rt);
     for (size_t at = 0; at < promises.size; at += sizeof(JSValue)) {

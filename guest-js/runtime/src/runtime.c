@@ -166,8 +166,8 @@ static void create_context(void) {
     JS_FreeValue(ctx, math);
     JSValue host = checked(JS_NewObject(ctx));
     for (size_t i = 0; i < countof(host_functions); i++) {
-        const HostFunction *it = &host_functions[i];
-        JS_SetPropertyStr(ctx, host, it->name, JS_NewCFunction(ctx, it->function, it->name, it->arguments));
+        const HostFunction *entry = &host_functions[i];
+        JS_SetPropertyStr(ctx, host, entry->name, JS_NewCFunction(ctx, entry->function, entry->name, entry->arguments));
     }
     JS_SetPropertyStr(ctx, host, "register", JS_NewCFunction(ctx, host_register, "register", 1));
     JS_SetPropertyStr(ctx, host, "lack", JS_NewCFunction(ctx, lack, "lack", 1));

@@ -2,6 +2,9 @@
 
 #define PAGE_BYTES 65536
 
+/* Ends the call with `message` unless it has a header, which carries the time and the random seed. Top-level code
+ * has no header, and neither has a function in `callPure`, which brings its own message in `call.impurity`.
+ */
 static void require_header(const char *message) {
     if (!call.header) fail_here(call.impurity ? JS_ToCString(context, *call.impurity) ?: message : message);
 }
@@ -12,14 +15,17 @@ static void require_header(const char *message) {
  * author's top-level code calls gets neither: its result would look fresh, and be the same forever.
  */
 static bool is_package_loading(void) {
+    /* Only a call of the finished module has an input. */
     if (call.rest) return false;
+    /* Walks the stack outwards. A frame of the author's code means that the package is not just loading. */
     bool is_in_package = false;
     for (JSStackFrame *frame = context->rt->current_stack_frame; frame; frame = frame->prev_frame) {
         JSFunctionBytecode *function = JS_GetFunctionBytecode(frame->cur_func);
         if (!function || !frame->cur_pc) continue;
         char name[ATOM_GET_STR_BUF_SIZE];
         if (strcmp(JS_AtomGetStr(context, name, sizeof(name), function->filename), BUNDLE)) continue;
-        int column, line = find_line_num(context, function, frame->cur_pc - function->byte_code_buf - 1, &column);
+        int column;
+        int line = find_line_num(context, function, frame->cur_pc - function->byte_code_buf - 1, &column);
         Position position = find_position(line, column);
         if (position.source_line && position.origin == BY_AUTHOR) return false;
         is_in_package |= position.source_line > 0;
@@ -31,7 +37,7 @@ static bool is_package_loading(void) {
 }
 
 /* Reports something that Node.js has and a module lacks. Code that caught an exception would go on to a wrong
- * answer, so this ends the call. Only a package that loads can catch it, to test what there is.
+ * answer, so this ends the call. A package that is loading gets an exception instead, so that it can test for features.
  */
 static JSValue lack(JSContext *ctx, JSValueConst self, int count, JSValueConst *arguments) {
     const char *message = JS_ToCString(ctx, arguments[0]);
@@ -111,7 +117,7 @@ int printf(const char *restrict format, ...) { return 0; }
 int putchar(int character) { return character; }
 int puts(const char *text) { return 0; }
 
-/* The C library links stderr for its own last words. The result is the error EBADF. */
+/* The C library links stderr for its fatal errors. The result is the error EBADF. */
 int32_t __imported_wasi_snapshot_preview1_fd_close(int32_t file) { return 8; }
 int32_t __imported_wasi_snapshot_preview1_fd_seek(int32_t file, int64_t offset, int32_t from, int32_t out) { return 8; }
 int32_t __imported_wasi_snapshot_preview1_fd_write(int32_t file, int32_t parts, int32_t count, int32_t out) { return 8; }

@@ -1,4 +1,11 @@
-// The receiver's side: takes each message once, and keeps a refusal until its sender has seen it.
+// The receiver's side of messages: declares their handlers, and runs them for each batch that a relay delivers.
+//
+// A relay may repeat or delay a batch. The receiver keeps a receipt for each sender (records.ts), and runs only the
+// messages after the receipt's position, so each takes effect exactly once. A message ends in one of three ways:
+//
+// - It is *taken*: its handler has run, or an operator has skipped it.
+// - It is *refused*: it has no effect, and the receipt keeps the error until the sender has seen it.
+// - It *stops the pair*, because the module cannot handle it. It and all later messages stay with the sender.
 
 import { type Context, type Ignored, synchronous } from "../context.ts";
 import { NamedRefusal, type Refusal, refusalOf } from "../errors.ts";
@@ -40,9 +47,9 @@ import {
 } from "./records.ts";
 
 const INBOX = "quorate.inbox";
-/** With so many refusals, a receipt still fits into a value and into a command. */
+/** With this many refusals, a receipt still fits into a value and into a command. */
 const REFUSALS_MAX = 100;
-/** A named error that is too long keeps its name, and so much of its message. */
+/** A named error that is too long keeps its name, and this many characters of its message. */
 const NAMED_MESSAGE_CHARS_MAX = 128;
 const receipts = valuesOf("quorate", Receipt);
 
@@ -94,19 +101,25 @@ export function handlersByName(messages: Record<string, MessageHandler> = {}): H
 
 const Message = t.object({ name: t.string(), mark: t.string(), time: t.uint(), body: t.json() });
 
+/** A batch of messages for their receiver. */
 export const Delivery = t.object({
   from: t.object(peer),
   to: placeType,
+  /** The position that the messages follow. The sender has seen all refusals up to here. */
   after: Position,
+  /** An operator has skipped this many of the first messages. */
   skip: t.uint(),
+  /** An operator has returned this many of the first messages. Skipping takes precedence. */
   return: t.uint(),
   messages: t.array(Message),
 });
 
+/** Returns the receipt for each sender, without its refusals. */
 export function allReceipts(): Receipt[] {
   return allRecords(INBOX).map((json) => ({ ...receipts.decode(json), refusals: [] }));
 }
 
+/** Runs the command `quorate.deliver`. Returns the new receipt, and the reason if a message stops the pair. */
 export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof Delivery>) {
   const { to, after, messages } = delivery;
   const from = Object.freeze(delivery.from);
@@ -116,8 +129,9 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
   const key = recordKey(INBOX, from);
   const before: Receipt = receipts.load(key) ?? { ...from, last: START, settled: 0, refusals: [] };
   const taken = takenAfter(before, after, (at) => messages[at]?.mark);
-  // The batch is late, or one side was restored. Only the sender can tell which.
+  // The two sides disagree: the batch is late, or one side was restored. Only the sender can tell which.
   if (taken === undefined) return { receipt: before, stopped: null };
+
   const refusals = before.refusals.filter(({ number }) => number > after.number);
   const receipt = { ...before, settled: after.number, refusals };
   let stopped: string | null = null;
@@ -125,18 +139,24 @@ export function deliver(cx: Context, handlers: Handlers, delivery: Infer<typeof 
     const next = messages[at] as Infer<typeof Message>;
     const number = receipt.last.number + 1;
     let refusal: Refusal | undefined;
-    if (at >= Math.max(delivery.skip, delivery.return)) {
+    if (at < delivery.skip) {
+      // A skipped message counts as taken, and has no effect.
+    } else if (at < delivery.return) {
+      refusal = returned();
+    } else {
       const run = admit(cx, handlers, place, from, next);
       if (typeof run === "string") {
         stopped = shortened(`${placeText(to)} cannot take message ${number} (${next.name}): ${run}`);
         break;
       }
       refusal = refusalOf(() => atomically(run));
-    } else if (at >= delivery.skip) refusal = returned();
+    }
     receipt.last = advanced(receipt.last, next.mark, refusal !== undefined);
     if (refusal) refusals.push({ number, code: refusal.code, error: errorText(refusal) });
   }
-  if (receipt.last !== before.last || receipt.settled !== before.settled) {
+
+  const hasChanged = receipt.last !== before.last || receipt.settled !== before.settled;
+  if (hasChanged) {
     relyOnPlace();
     put(key, receipts.encode(receipt));
   }
@@ -159,10 +179,14 @@ function admit(
   // A newer sender may have added a field, which must not get lost.
   const value = refusingUnknown(type.read, body, "not-null");
   if (value === BAD) return `it is unreadable: ${reason()}`;
-  const misplaced = key && refusalOf(() => checkOwned(place, key.of(value)));
-  return misplaced ? misplaced.message : () => synchronous(definition.handler(cx, value as never, from));
+  if (key) {
+    const wrongPartition = refusalOf(() => checkOwned(place, key.of(value)));
+    if (wrongPartition) return wrongPartition.message;
+  }
+  return () => synchronous(definition.handler(cx, value as never, from));
 }
 
+/** Returns a refusal as the receipt keeps it: JSON for a named error, and otherwise only the message. */
 function errorText(refusal: Refusal): string {
   if (!(refusal instanceof NamedRefusal)) return shortened(refusal.message);
   const json: Bytes = host.toJson(refusal.payload());

@@ -1,4 +1,7 @@
-// Messages to another service or partition.
+// An outbox: the author's way to send one kind of message to another service or partition.
+//
+// Sending only stores the message, in the same operation as the sender's other changes. It waits in a queue
+// (pairs.ts) until a relay has carried it to the receiver's handler (inbox.ts).
 
 import { type Context, type Ignored, synchronous } from "../context.ts";
 import { Refusal } from "../errors.ts";
@@ -28,6 +31,7 @@ export interface OutboxInterface {
   readonly message: string;
   readonly type: AnyType;
   readonly key: KeyField | undefined;
+  /** Runs `onRefused` for a stored message. */
   readonly takeBack: (cx: Context, body: Bytes, refusal: Refusal) => void;
 }
 
@@ -43,8 +47,10 @@ export class Outbox<T> {
     }
     if (typeof onRefused !== "function") throw new TypeError(`the outbox ${name} needs \`onRefused\``);
     if (!(capacity >= 0)) throw new RangeError(`the capacity of the outbox ${name} must be a number`);
+    // The bodies of waiting messages are a collection. Its key is the receiving partition and a slot in its queue.
     const slot = t.tuple(t.u8(), t.u64());
-    const [keys, values] = [keysOf(name, slot), valuesOf(name, type)];
+    const keys = keysOf(name, slot);
+    const values = valuesOf(name, type);
     const takeBack = (cx: Context, body: Bytes, refusal: Refusal) =>
       synchronous(onRefused(cx, values.decode(body), refusal));
     const declared = { service, message, type, key: keyField(type, key), takeBack };
@@ -70,7 +76,9 @@ export class Outbox<T> {
       const text = `a message of ${body.length} bytes, at most ${MESSAGE_BYTES_MAX} are sent`;
       throw new Refusal(Refusal.VALUE_TOO_LARGE, text);
     }
-    enqueue(service, name, key ? hashOf(host.toUtf8(key.of(message))) : 0, body, this.#capacity);
+    // Without a key, all messages go to the first partition.
+    const hash = key ? hashOf(host.toUtf8(key.of(message))) : 0;
+    enqueue(service, name, hash, body, this.#capacity);
   }
 }
 

@@ -1,5 +1,15 @@
-// The sender's side: a queue for each receiving partition. The bodies are in the collections of their outboxes, so
-// that a deployment checks their types. The queue has the order of all outboxes of one service.
+// The sender's side of messages: a queue for each receiving partition, and the commands with which a relay empties it
+// (docs/internals/module-abi.md, "Messages"). records.ts explains the fields of a `Pair`.
+//
+// A message is *unrouted* until the relay has told the sender how many partitions its receiver has (`route`). Then it
+// *waits* in the queue of its pair, where the relay reads it (`batch`). It is *done*, and deleted, once the receiver's
+// receipt shows that it was taken or refused (`acknowledge`). Messages leave a queue only from the front.
+//
+// A pair is *stopped* while its first message cannot move on. A later acknowledgement may clear that, or an operator
+// skips or returns the message (`giveUp`). If the two sides disagree, as after a restore, an operator must `resume`.
+//
+// A message has two stored entries. Its body is in the collection of its outbox, so that a deployment checks its type.
+// Its entry in the queue keeps the order across all outboxes for one service.
 
 import { toHex } from "../bytes.ts";
 import type { Context } from "../context.ts";
@@ -35,7 +45,7 @@ const PAIRS = "quorate.pairs";
 /** The partition in which messages wait until the sender knows the count of their receiver. */
 const UNROUTED = 0;
 const BATCH_MESSAGES_MAX = 1000;
-/** A batch ends once its bodies have so many bytes. */
+/** A batch ends once its bodies have this many bytes. */
 const BATCH_BYTES = 256 << 10;
 
 /** A waiting message, without its body. */
@@ -43,33 +53,54 @@ const Queued = t.object({ name: t.string(), mark: t.string(), time: t.uint(), ha
 type Queued = Infer<typeof Queued>;
 const pairs = valuesOf("quorate", Pair);
 const queue = valuesOf("quorate", Queued);
+/** True while an outbox's `onRefused` runs. */
 let isHandlingRefusal = false;
 
+/** The relay's report on a batch. */
 export const Acknowledgement = t.object({
   ...peer,
+  /** `done` of the pair when the relay read the batch. */
   after: Position,
+  /** The most messages to remove. */
   limit: t.u32(),
+  /** Null if the delivery has failed. */
   receipt: Receipt.nullable(),
+  /** The reason why the receiver cannot take the next message. */
   stopped: t.string().nullable(),
 });
 
+/** An operator's order to skip or return the waiting messages up to the number `upTo`. */
 export const GiveUp = object(
   { ...peer, upTo: t.uint(), withoutReceiver: t.boolean().default(false) },
   kebabCase,
 );
 
+/** Returns the stored pair, or an empty one. */
 function load({ service, partition }: Peer): Pair {
   const to = { service, partition };
-  const empty = { count: 0, first: 0, waiting: 0, since: 0, done: START, skip: 0, return: 0, forced: 0 };
   checkPeer(to);
-  return pairs.load(recordKey(PAIRS, to)) ?? { ...to, ...empty, stopped: null, found: null };
+  const stored = pairs.load(recordKey(PAIRS, to));
+  if (stored) return stored;
+  return {
+    ...to,
+    count: 0,
+    first: 0,
+    waiting: 0,
+    since: 0,
+    done: START,
+    skip: 0,
+    return: 0,
+    forced: 0,
+    stopped: null,
+    found: null,
+  };
 }
 
 function save(pair: Pair): void {
   put(recordKey(PAIRS, pair), pairs.encode(pair));
 }
 
-/** Saves a pair after messages may have left it. */
+/** Saves a pair that may have a new first message, and returns it. */
 function finish(pair: Pair): Pair {
   pair.since = pair.waiting === 0 ? 0 : queued(pair, 0).time;
   save(pair);
@@ -94,11 +125,12 @@ function queued(pair: Pair, at: number): Queued {
 function push(pair: Pair, message: Queued, body: Bytes): void {
   put(bodyKey(pair, message.name, pair.waiting), body);
   put(queueKey(pair, pair.waiting), queue.encode(message));
-  if (pair.waiting++ === 0) pair.since = message.time;
+  if (pair.waiting === 0) pair.since = message.time;
+  pair.waiting++;
   save(pair);
 }
 
-/** Removes the first message. */
+/** Removes the first message. The caller saves the pair. */
 function pop(pair: Pair, message: Queued, isRefused: boolean): void {
   remove(bodyKey(pair, message.name, 0));
   remove(queueKey(pair, 0));
@@ -111,11 +143,11 @@ function pop(pair: Pair, message: Queued, isRefused: boolean): void {
   pair.found = null;
 }
 
-/** Removes the first message, after the handler has got its refusal. Returns false if that stops the pair. */
+/** Removes the first message. A refusal first goes to `onRefused`. Returns false if that fails, which stops the pair. */
 function settle(cx: Context, pair: Pair, refusal: Refusal | undefined): boolean {
   const message = queued(pair, 0);
   if (refusal && pair.skip === 0) {
-    // The handler may send to this pair.
+    // `onRefused` may send to this pair, so the pair is saved before it runs, and loaded again afterwards.
     save(pair);
     const why = handBack(cx, pair, message.name, refusal);
     if (why !== undefined) {
@@ -129,9 +161,11 @@ function settle(cx: Context, pair: Pair, refusal: Refusal | undefined): boolean 
   return true;
 }
 
-/** Returns the reason of a failure. */
+/** Runs `onRefused` for the first message. Returns the reason if that fails. */
 function handBack(cx: Context, pair: Pair, name: string, refusal: Refusal): string | undefined {
-  const outbox = registry.outboxes.find((it) => it.service === pair.service && it.message === name);
+  const outbox = registry.outboxes.find(
+    ({ service, message }) => service === pair.service && message === name,
+  );
   if (!outbox) return `the module has no outbox ${pair.service}/${name}`;
   const body = host.get(bodyKey(pair, name, 0));
   if (body === undefined) return "it is no longer stored";
@@ -145,13 +179,7 @@ function handBack(cx: Context, pair: Pair, name: string, refusal: Refusal): stri
 
 /** Reads the error of a receiver. It has the class of `defineError` if this module declares the same error. */
 function refusalFrom({ code, error }: Receipt["refusals"][number]): Refusal {
-  let json: unknown;
-  try {
-    json = error.startsWith("{") && host.fromJson(host.toUtf8(error));
-  } catch (thrown) {
-    // The message of an error without a name may begin with a brace too.
-    if (!(thrown instanceof SyntaxError)) throw thrown;
-  }
+  const json = parseNamedError(error);
   if (!isObject(json) || typeof json.error !== "string" || typeof json.message !== "string") {
     return new Refusal(code, error);
   }
@@ -164,14 +192,35 @@ function refusalFrom({ code, error }: Receipt["refusals"][number]): Refusal {
   return Object.assign(refusal, { name, message });
 }
 
-function disagreement({ done: { number: done }, waiting, forced }: Pair, receipt: Receipt): string {
+/** A named error is JSON, and any other error is only its message. Returns `undefined` for the latter. */
+function parseNamedError(error: string): unknown {
+  if (!error.startsWith("{")) return undefined;
+  try {
+    return host.fromJson(host.toUtf8(error));
+  } catch (thrown) {
+    // A plain message may begin with a brace too.
+    if (thrown instanceof SyntaxError) return undefined;
+    throw thrown;
+  }
+}
+
+/** Explains to an operator why a receipt does not agree with the pair. */
+function disagreement(pair: Pair, receipt: Receipt): string {
+  const { waiting, forced } = pair;
+  const done = pair.done.number;
   const last = receipt.last.number;
-  let cause = "the two sides know different messages, so one was restored from an older backup";
+  // The receiver has not confirmed the messages that were removed without it.
   const confirmed = forced > 0 ? forced - 1 : done;
-  if (last < confirmed) cause = "the receiver was restored from an older backup";
-  else if (last > done + waiting || receipt.settled > confirmed)
+  let cause: string;
+  if (last < confirmed) {
+    cause = "the receiver was restored from an older backup";
+  } else if (last > done + waiting || receipt.settled > confirmed) {
     cause = "the sender was restored from an older backup";
-  else if (forced > 0) cause = "the receiver is back";
+  } else if (forced > 0) {
+    cause = "the receiver is back";
+  } else {
+    cause = "the two sides know different messages, so one was restored from an older backup";
+  }
   const text = `${cause}: the receiver has taken ${last} messages, and the sender has ${confirmed} confirmed and ${waiting} waiting`;
   return forced > 0 ? `${text}; the messages ${forced} to ${done} were given up without the receiver` : text;
 }
@@ -197,16 +246,17 @@ export function allPairs(): Pair[] {
   return allRecords(PAIRS).map(pairs.decode);
 }
 
-/** Returns JSON, which has the bodies exactly as they are stored. */
+/** Runs the query `quorate.batch`. Builds its JSON by hand, so that the bodies stay exactly as they are stored. */
 export function batch(to: Peer, limit: number): Bytes {
   const pair = load(to);
   const messages: Bytes[] = [];
   const length = Math.min(pair.waiting, limit, BATCH_MESSAGES_MAX);
-  for (let at = 0, bytes = 0; at < length && bytes < BATCH_BYTES; at++) {
+  let bytes = 0;
+  for (let at = 0; at < length && bytes < BATCH_BYTES; at++) {
     const { name, mark, time } = queued(pair, at);
-    // A migration may have deleted the body.
-    const isGivenUp = at < Math.max(pair.skip, pair.return);
-    const body = host.get(bodyKey(pair, name, at)) ?? (isGivenUp ? "null" : undefined);
+    let body = host.get(bodyKey(pair, name, at));
+    // A migration may have deleted the body. A skipped or returned message needs none.
+    if (body === undefined && at < Math.max(pair.skip, pair.return)) body = "null";
     if (body === undefined && at === 0) throw missing(pair, at);
     if (body === undefined) break;
     bytes += body.length;
@@ -215,13 +265,15 @@ export function batch(to: Peer, limit: number): Bytes {
   return `{"place":${host.toJson(storedPlace() ?? null)},"pair":${pairs.encode(pair)},"messages":[${messages}]}`;
 }
 
+/** Runs `quorate.route`: stores the number of a service's partitions, and moves unrouted messages to their pairs. */
 export function route(service: string, count: number, limit: number): Pair {
   const unrouted = load({ service, partition: UNROUTED });
   if (count < 1 || count > PARTITIONS_MAX)
     throw wrongState(`a service has 1 to ${PARTITIONS_MAX} partitions`);
-  const waits = (it: Pair) => it.service === service && it.partition !== UNROUTED && it.waiting > 0;
-  if (unrouted.count !== count && allPairs().some(waits)) {
-    // New messages wait here from now on, so that the other pairs can become empty.
+  const hasRoutedMessages = (pair: Pair) =>
+    pair.service === service && pair.partition !== UNROUTED && pair.waiting > 0;
+  if (unrouted.count !== count && allPairs().some(hasRoutedMessages)) {
+    // With the count 0, new messages stay unrouted, so that the other pairs can become empty.
     const stopped = `${service} now has ${count} partitions, but messages still wait for its former ones`;
     return finish({ ...unrouted, count: 0, stopped });
   }
@@ -229,26 +281,30 @@ export function route(service: string, count: number, limit: number): Pair {
   unrouted.count = count;
   unrouted.stopped = null;
   const length = Math.min(unrouted.waiting, limit, BATCH_MESSAGES_MAX);
-  for (let moved = 0, bytes = 0; moved < length && bytes < BATCH_BYTES; moved++) {
+  let bytes = 0;
+  for (let moved = 0; moved < length && bytes < BATCH_BYTES; moved++) {
     const message = queued(unrouted, 0);
     const body = host.get(bodyKey(unrouted, message.name, 0));
     if (body === undefined && moved === 0) throw missing(unrouted, 0);
     if (body === undefined) break;
     bytes += body.length;
-    push(load({ service, partition: (message.hash % count) + 1 }), message, body);
+    const target = load({ service, partition: (message.hash % count) + 1 });
+    push(target, message, body);
     pop(unrouted, message, false);
   }
   return finish(unrouted);
 }
 
+/** Runs `quorate.acknowledge`: removes the messages that the receiver has taken, or records why the pair has stopped. */
 export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>): Pair {
   const pair = load(report);
   const { receipt } = report;
   const stopped = report.stopped === null ? null : shortened(report.stopped);
-  // The relay has read `after` before it asked the receiver. So if the sender is still there, a receipt that
-  // disagrees is not just late.
+  // Ignore a late report. The relay read `after` before it asked the receiver. So if the sender is still at that
+  // position, a receipt that disagrees is a real conflict.
   if (!isSame(report.after, pair.done)) return pair;
   if (receipt === null) return finish({ ...pair, stopped });
+
   const markAt = (at: number) => queue.load(queueKey(pair, at))?.mark;
   const taken = takenAfter(receipt, pair.done, markAt);
   if (taken === undefined) {
@@ -256,30 +312,37 @@ export function acknowledge(cx: Context, report: Infer<typeof Acknowledgement>):
     const found = positionAt(receipt, pair.done, markAt) ?? receipt.last;
     return finish({ ...pair, stopped: disagreement(pair, receipt), found });
   }
+
+  // The two sides agree. That ends a stop that came from a disagreement, or any stop if nothing waits.
   pair.forced = 0;
   if (pair.found !== null || pair.waiting === 0) pair.stopped = null;
   pair.found = null;
-  const refusals = new Map(receipt.refusals.map((it) => [it.number, it]));
+
+  const refusals = new Map(receipt.refusals.map((refusal) => [refusal.number, refusal]));
   for (let left = Math.min(taken, report.limit); left > 0; left--) {
     const refusal = refusals.get(pair.done.number + 1);
     if (!settle(cx, pair, refusal && refusalFrom(refusal))) break;
   }
+  // The receiver's reason is about the message after its receipt, so it applies only once that one is first.
   if (isSame(pair.done, receipt.last) && stopped !== null) pair.stopped = stopped;
   return finish(pair);
 }
 
+/** Runs `quorate.skip`, which drops waiting messages, or `quorate.return`, which hands them to `onRefused`. */
 export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip" | "return"): Pair {
   const { upTo, withoutReceiver } = order;
   const pair = load(order);
   const count = upTo - pair.done.number;
   if (count <= 0) return pair;
   if (count > pair.waiting) throw wrongState(`this pair has no message ${upTo}`);
-  // A receiver that does not answer stops no pair.
+  // `withoutReceiver` needs no stop, because a receiver that does not answer leaves the pair running.
   if (pair.stopped === null && !withoutReceiver) throw wrongState("this pair is not stopped");
-  // A late batch may still arrive, so only the receiver can decide that a message has no effect.
+  // A late batch may still arrive, so only the receiver can decide that a message has no effect. The pair notes the
+  // order, and the next batch takes it there.
   if (pair.partition !== UNROUTED && !withoutReceiver) {
     return finish({ ...pair, [verdict]: Math.max(pair[verdict], count) });
   }
+  // No receiver has seen these messages, or the operator accepts that risk.
   for (let left = Math.min(count, BATCH_MESSAGES_MAX); left > 0; left--) {
     if (!settle(cx, pair, verdict === "return" ? returned() : undefined)) break;
     if (pair.forced === 0 && pair.partition !== UNROUTED) pair.forced = pair.done.number;
@@ -287,6 +350,7 @@ export function giveUp(cx: Context, order: Infer<typeof GiveUp>, verdict: "skip"
   return finish(pair);
 }
 
+/** Runs `quorate.resume`: ends a disagreement, and continues from the receiver's position. */
 export function resume(to: Peer): Pair {
   const pair = load(to);
   if (pair.found === null) throw wrongState("this pair was not stopped by a restore");

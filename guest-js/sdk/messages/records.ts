@@ -1,4 +1,11 @@
-// The records that both sides of a pair store and exchange (docs/internals/module-abi.md, "Messages").
+// The records that the sender and the receiver of messages store and exchange (docs/internals/module-abi.md,
+// "Messages").
+//
+// A *pair* is one sending and one receiving partition. The sender numbers its messages, and keeps a `Pair`. The
+// receiver keeps a `Receipt`. A relay, which is a client of both, carries the messages one way and the receipt back.
+//
+// Either side may have been restored from a backup. So both keep a `Position`, and messages move only while the two
+// positions *agree*.
 
 import { truncate } from "../bytes.ts";
 import { Refusal } from "../errors.ts";
@@ -18,37 +25,63 @@ export interface Peer {
   readonly partition: number;
 }
 
+/** The fields of a `Peer`, for the types that contain them. */
 export const peer = { service: t.string(), partition: t.u32() };
 
-export const Position = t.object({ number: t.uint(), mark: t.string(), refused: t.u32() });
+/** A point in the messages of a pair. */
+export const Position = t.object({
+  /** The number of the last message before this point. */
+  number: t.uint(),
+  /** The random mark of that message. A restored sender repeats numbers, but not marks. */
+  mark: t.string(),
+  /** The sum of the numbers of all refused messages, modulo 2^32. A restored receiver may refuse different ones. */
+  refused: t.u32(),
+});
 export type Position = Infer<typeof Position>;
 export const START: Position = { number: 0, mark: "", refused: 0 };
 
+/** The sender's record of its messages to one partition. */
 export const Pair = t.object({
   ...peer,
+  /** In the pair of unrouted messages: the number of the service's partitions, once it is known. Otherwise 0. */
   count: t.u32(),
+  /** The slot of the first waiting message. A slot is a part of the message's stored keys. */
   first: t.uint(),
+  /** The number of waiting messages. */
   waiting: t.uint(),
+  /** When the oldest waiting message was sent, in microseconds since 1970. 0 if none waits. */
   since: t.uint(),
+  /** The waiting messages follow this position. */
   done: Position,
+  /** An operator has skipped this many of the first waiting messages. */
   skip: t.uint(),
+  /** An operator has returned this many of the first waiting messages. */
   return: t.uint(),
+  /** The number of the first message that was removed without the receiver, until both sides agree. Otherwise 0. */
   forced: t.uint().default(0),
+  /** The reason why the pair has stopped. */
   stopped: t.string().nullable(),
+  /** While the two sides disagree: the position from which the receiver could continue. */
   found: Position.nullable(),
 });
 export type Pair = Infer<typeof Pair>;
 
+/** The receiver's record of one sender. */
 export const Receipt = t.object({
   ...peer,
+  /** The receiver has taken all messages up to here. */
   last: Position,
+  /** The sender has seen the refusals up to this number, so the receiver has forgotten them. */
   settled: t.uint(),
+  /** The refusals after `settled`. */
   refusals: t.array(t.object({ number: t.uint(), code: t.u32(), error: t.string() })),
 });
 export type Receipt = Infer<typeof Receipt>;
 
+/** Returns the position after one more message. */
 export function advanced({ number, refused }: Position, mark: string, isRefused: boolean): Position {
-  return { number: number + 1, mark, refused: isRefused ? (refused + number + 1) >>> 0 : refused };
+  const next = number + 1;
+  return { number: next, mark, refused: isRefused ? (refused + next) >>> 0 : refused };
 }
 
 export function isSame(a: Position, b: Position): boolean {
@@ -65,8 +98,8 @@ export function takenAfter(receipt: Receipt, start: Position, markAt: MarkAt): n
 }
 
 /**
- * Returns the position that the receiver had at `start`, if it has taken the same messages since. That position can
- * have other refusals.
+ * Winds the receipt back to `start`, and returns the position that the receiver had there. Its `refused` may differ
+ * from that of `start`. Returns `undefined` if the receiver has not taken the same messages as the sender has.
  */
 export function positionAt(
   { last, settled, refusals }: Receipt,
@@ -74,6 +107,7 @@ export function positionAt(
   markAt: MarkAt,
 ): Position | undefined {
   const taken = last.number - start.number;
+  // The receiver is behind `start`, or has already forgotten refusals after it.
   if (taken < 0 || settled > start.number) return undefined;
   const later = refusals.filter(({ number }) => number > start.number);
   const refused = later.reduce((sum, { number }) => (sum - number) >>> 0, last.refused);
@@ -95,13 +129,18 @@ export function checkPeer({ service, partition }: Peer): void {
 /** Returns the JSON of all records of the collection `name`. */
 export function allRecords(name: string): Bytes[] {
   const records: Bytes[] = [];
-  for (let start = `${name}\0`; ; ) {
-    const entries = host.scan(start, `${name}\x01`, 0, 1000);
+  let start = `${name}\0`;
+  const end = `${name}\x01`;
+  for (;;) {
+    // Keys and values alternate.
+    const entries = host.scan(start, end, 0, 1000);
     if (entries.length === 0) return records;
     for (let at = 1; at < entries.length; at += 2) records.push(entries[at] as Bytes);
-    start = after(entries[entries.length - 2] as Bytes);
+    const lastKey = entries[entries.length - 2] as Bytes;
+    start = after(lastKey);
   }
 }
 
 export const shortened = (text: string) => truncate(text, TEXT_BYTES_MAX);
+/** The refusal of a message that an operator has returned. */
 export const returned = () => new Refusal(Refusal.RETURNED, "an operator has returned the message");

@@ -1,4 +1,6 @@
-// The reserved commands and queries of a module that has a key, a message or an outbox, and its parts of the schema.
+// The interface that the library adds to a module with a key, a message or an outbox: the reserved commands and
+// queries `quorate.*`, which relays and operators call, and the description of its messages in the schema
+// (docs/internals/module-abi.md, "Partitions" and "Messages").
 
 import { type Calls, ENCODED } from "../calls.ts";
 import type { Context, ReadContext } from "../context.ts";
@@ -14,56 +16,70 @@ import { allReceipts, Delivery, deliver, type Handlers } from "./inbox.ts";
 import { Acknowledgement, acknowledge, allPairs, batch, GiveUp, giveUp, resume, route } from "./pairs.ts";
 import { peer } from "./records.ts";
 
+const BatchQuery = t.object({ ...peer, limit: t.u32() });
+const Route = t.object({ service: t.string(), count: t.u32(), limit: t.u32() });
+
+/** Adds the function `quorate.NAME`, whose handler returns JSON. It has no `allow`, so users are refused. */
+function reserve<A>(
+  calls: Calls,
+  name: string,
+  args: AnyType<A>,
+  run: (cx: Context, args: A) => Bytes,
+): void {
+  calls.reserve(`quorate.${name}`, command({ args, returns: ENCODED, handler: run as never }));
+}
+
 /** `relay` is the only authenticated client that may carry messages. */
 export function reserveCalls(commands: Calls, queries: Calls, handlers: Handlers, relay: string): void {
   const { toJson } = host;
-  // Without `allow`, users are refused.
-  const open = <A>(calls: Calls, name: string, args: AnyType<A>, run: (cx: Context, args: A) => Bytes) =>
-    calls.reserve(`quorate.${name}`, command({ args, returns: ENCODED, handler: run as never }));
-  const checkRelay = ({ caller = relay }: ReadContext) => {
-    if (caller !== relay) throw new Refusal(Refusal.FORBIDDEN, `only the client ${relay} may carry messages`);
-  };
-  const ofRelay = <A>(name: string, args: AnyType<A>, run: (cx: Context, args: A) => object) =>
-    open(commands, name, args, (cx, given) => {
-      checkRelay(cx);
-      return toJson(run(cx, given));
-    });
 
-  open(commands, "place", placeType, (_, place) => {
+  // Any client may call these.
+  reserve(commands, "place", placeType, (_, place) => {
     setPlace(place);
     return "null";
   });
-  open(queries, "place", t.null(), () => toJson(storedPlace() ?? null));
-  open(queries, "outbox", t.null(), () => toJson({ place: storedPlace() ?? null, pairs: allPairs() }));
-  open(queries, "inbox", t.null(), () => toJson(allReceipts()));
-  open(queries, "batch", t.object({ ...peer, limit: t.u32() }), (cx, to) => {
+  reserve(queries, "place", t.null(), () => toJson(storedPlace() ?? null));
+  reserve(queries, "outbox", t.null(), () => toJson({ place: storedPlace() ?? null, pairs: allPairs() }));
+  reserve(queries, "inbox", t.null(), () => toJson(allReceipts()));
+
+  // Only the relay may call the rest. In a cluster without identities, callers have no name, and all of them pass.
+  const checkRelay = ({ caller }: ReadContext) => {
+    if (caller === undefined || caller === relay) return;
+    throw new Refusal(Refusal.FORBIDDEN, `only the client ${relay} may carry messages`);
+  };
+  reserve(queries, "batch", BatchQuery, (cx, to) => {
     checkRelay(cx);
     return batch(to, to.limit);
   });
-  const Route = t.object({ service: t.string(), count: t.u32(), limit: t.u32() });
-  ofRelay("route", Route, (_, { service, count, limit }) => route(service, count, limit));
-  ofRelay("deliver", Delivery, (cx, delivery) => deliver(cx, handlers, delivery));
-  ofRelay("acknowledge", Acknowledgement, acknowledge);
-  ofRelay("skip", GiveUp, (cx, to) => giveUp(cx, to, "skip"));
-  ofRelay("return", GiveUp, (cx, to) => giveUp(cx, to, "return"));
-  ofRelay("resume", t.object(peer), (_, to) => resume(to));
+  const relayCommand = <A>(name: string, args: AnyType<A>, run: (cx: Context, args: A) => object) =>
+    reserve(commands, name, args, (cx, given) => {
+      checkRelay(cx);
+      return toJson(run(cx, given));
+    });
+  relayCommand("route", Route, (_, { service, count, limit }) => route(service, count, limit));
+  relayCommand("deliver", Delivery, (cx, delivery) => deliver(cx, handlers, delivery));
+  relayCommand("acknowledge", Acknowledgement, acknowledge);
+  relayCommand("skip", GiveUp, (cx, order) => giveUp(cx, order, "skip"));
+  relayCommand("return", GiveUp, (cx, order) => giveUp(cx, order, "return"));
+  relayCommand("resume", t.object(peer), (_, to) => resume(to));
 }
 
+/** Describes the messages that the module accepts, by name. */
 export function messagesSchema(handlers: Handlers, sent: Definitions): JsonSchema {
   const entries = [...handlers].map(([name, { type, key, definition }]) => {
-    const { from, description } = definition;
-    return [
-      name,
-      { ...type.schema(sent), "x-key": key?.path, "x-from": from, ...(description && { description }) },
-    ];
+    const schema: JsonSchema = { ...type.schema(sent), "x-key": key?.path, "x-from": definition.from };
+    if (definition.description) schema.description = definition.description;
+    return [name, schema];
   });
   return Object.fromEntries(entries);
 }
 
+/** Describes the messages that the module sends, by service and name. */
 export function outboxesSchema(received: Definitions): JsonSchema {
   const services: Record<string, JsonSchema> = Object.create(null);
   for (const { service, message, type, key } of registry.outboxes) {
-    services[service] = { ...services[service], [message]: { ...type.schema(received), "x-key": key?.path } };
+    const schema = { ...type.schema(received), "x-key": key?.path };
+    services[service] = { ...services[service], [message]: schema };
   }
   return services;
 }

@@ -1,5 +1,8 @@
 // Brings the collections up to date when the module replaces another version (docs/internals/module-abi.md,
 // "Preparation"). The other version may have lacked an index or a whole collection.
+//
+// The host asks the old module for a *description* of the indexes that it has kept up to date (`describeIndexes`).
+// It then passes that description to each step of the new module's preparation (`prepare`).
 
 import { NIL_SESSION } from "../context.ts";
 import { registry } from "../registry.ts";
@@ -18,7 +21,7 @@ function described(table: string, { name, isUnique }: IndexDescription): Bytes {
   return INDEX.encode([table, name, isUnique]);
 }
 
-/** Describes a staged index that is not complete. No table has an empty name, so every library takes it as not kept. */
+/** Describes a staged index that is not complete. The table's name is empty, so no library mistakes it for a kept one. */
 function unfinished({ name }: IndexDescription): Bytes {
   return INDEX.encode(["", name, false]);
 }
@@ -38,27 +41,36 @@ export function describeBackgroundWork(): Bytes {
   return host.toUtf8(JSON.stringify(tables));
 }
 
-/** Runs a step, and returns its outcome. The cursor is the position of a collection, and a stored key. */
-export function prepare(description: Bytes, cursor: Bytes): Bytes {
+/** Reads the result of the previous module's `describeIndexes`. */
+function readDescription(description: Bytes): PreviousIndexes {
   const listed = new Set<Bytes>();
   const reader = { bytes: description, at: 0 };
-  for (let index = INDEX.decode(reader); index !== BAD; index = INDEX.decode(reader))
+  for (let index = INDEX.decode(reader); index !== BAD; index = INDEX.decode(reader)) {
     listed.add(INDEX.encode(index));
-  const previous: PreviousIndexes = {
+  }
+  return {
     kept: (table, index) => listed.has(described(table, index)),
     isFilling: (index) => listed.has(unfinished(index)),
   };
+}
 
+/** Runs a step, and returns its outcome. The cursor has the number of a collection in four bytes, and a stored key. */
+export function prepare(description: Bytes, cursor: Bytes): Bytes {
+  const previous = readDescription(description);
   const { collections } = registry;
   const first = cursor === "" ? 0 : Number(host.fromIntegerKey(cursor, 0, 4, false));
   const budget = new Budget(STEP_BYTES);
   for (const [position, collection] of collections.entries()) {
     if (position < first) continue;
-    const next = collection.prepare?.(previous, position === first ? cursor.slice(4) : "", budget);
+    const from = position === first ? cursor.slice(4) : "";
+    const next = collection.prepare?.(previous, from, budget);
+    // The outcome 2 asks for another step, with this cursor.
     if (next !== undefined) return `\x02${host.toIntegerKey(position, 4, false)}${next}`;
   }
+
   for (const collection of collections) collection.activate?.(previous);
   startSchedules();
+  // The response 1 asks the host to report the existing sessions (session-hooks.ts).
   const followsSessions = collections.some((collection) => collection.sessionsPrefix !== undefined);
   return followsSessions ? `\0\x01${sessionAfter(NIL_SESSION)}` : "\0";
 }

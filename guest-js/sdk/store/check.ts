@@ -5,6 +5,7 @@ import { isLibraryKey } from "../place.ts";
 import { registry } from "../registry.ts";
 import { type Bytes, host } from "../runtime.ts";
 import { Budget, STEP_BYTES } from "./budget.ts";
+import type { Collection } from "./collection.ts";
 import { NOTES } from "./duplicates.ts";
 import { after } from "./store.ts";
 import { rowText } from "./stored.ts";
@@ -16,9 +17,7 @@ const NAME_BYTES_MAX = 64;
 
 /** Decodes the entries from the key `start` on, up to a limit. Returns the response of `quorate_check_data`. */
 export function checkData(start: Bytes, isPrepared: boolean): Bytes {
-  const owners = new Map(
-    registry.collections.flatMap((it) => [it, ...it.indexes].map(({ name }) => [name, it] as const)),
-  );
+  const owners = ownersByName();
   const entries = host.scan(start, "", 0, ENTRIES_MAX);
   const budget = new Budget(STEP_BYTES);
   const unknown = new Set<Bytes>();
@@ -31,8 +30,7 @@ export function checkData(start: Bytes, isPrepared: boolean): Bytes {
     const owner = name === key ? undefined : owners.get(name);
     next = after(key);
     budget.spend(value.length);
-    const isOwn = () => isLibraryKey(key) || key.startsWith(RECORDS) || key.startsWith(NOTES);
-    if (!owner && !isOwn()) unknown.add(name.slice(0, NAME_BYTES_MAX));
+    if (!owner && !belongsToLibrary(key)) unknown.add(name.slice(0, NAME_BYTES_MAX));
     // The preparation replaces the entries of an index that do not fit.
     if (!owner || (!isPrepared && name !== owner.name)) continue;
     const refusal = refusalOf(() => owner.checkEntry(key, value));
@@ -43,7 +41,20 @@ export function checkData(start: Bytes, isPrepared: boolean): Bytes {
     if (isPrepared) owner.checkIndexes?.(key, value, budget);
     decoded++;
   }
-  return (
-    host.toLittleEndian(decoded, 4) + host.toLittleEndian(next.length, 4) + next + [...unknown].join("\0")
-  );
+  const unknownNames = [...unknown].join("\0");
+  return host.toLittleEndian(decoded, 4) + host.toLittleEndian(next.length, 4) + next + unknownNames;
+}
+
+/** Returns the collections by their own names, and by the names of their indexes. */
+function ownersByName(): Map<string, Collection> {
+  const owners = new Map<string, Collection>();
+  for (const collection of registry.collections) {
+    owners.set(collection.name, collection);
+    for (const index of collection.indexes) owners.set(index.name, collection);
+  }
+  return owners;
+}
+
+function belongsToLibrary(key: Bytes): boolean {
+  return isLibraryKey(key) || key.startsWith(RECORDS) || key.startsWith(NOTES);
 }

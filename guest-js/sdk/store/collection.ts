@@ -16,7 +16,7 @@ import { checkKey, past, VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
 
 const { getAs, fromJsonAs, toJsonAs, toKeyAs, fromKeyAs } = host;
 
-/** JSON has at most 127 levels, and a result may put a stored value into others. */
+/** The deepest nesting of a stored value. JSON allows 127 levels, and a result needs some to wrap the value. */
 const LEVELS_MAX = 100;
 
 export interface FiredTimer {
@@ -33,9 +33,9 @@ export interface IndexDescription {
 
 /** The indexes of the replaced module. It has none if a migration has changed the data. */
 export interface PreviousIndexes {
-  /** Returns true if that module has kept this index up to date. */
+  /** Returns true if the replaced module has kept this index up to date. */
   kept(table: string, index: IndexDescription): boolean;
-  /** Returns true if it has this index staged, and has not completed it. */
+  /** Returns true if the replaced module was still filling this staged index. */
   isFilling(index: IndexDescription): boolean;
 }
 
@@ -43,7 +43,7 @@ export interface PreviousIndexes {
 export interface Collection {
   readonly name: string;
   readonly indexes: readonly IndexDescription[];
-  /** The prefix of the stored keys that continue with a session, if the collection follows sessions. */
+  /** If the collection has entries for sessions: the part of their stored keys before the session's id. */
   readonly sessionsPrefix?: Bytes;
   /** Decodes a stored entry of the collection or of its indexes. */
   checkEntry(key: Bytes, value: Bytes): void;
@@ -91,12 +91,13 @@ export interface Keys<K> {
   readonly decode: (stored: Bytes) => K;
 }
 
+/** Each conversion first asks the runtime, which is fast, but handles only the usual keys (types/shape.ts). */
 export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
   const prefix = prefixOf(name);
   const codec = type?.key;
   if (codec === undefined) throw new TypeError(`the key of ${name} has a type that cannot be a key`);
   const shape = type.shape;
-  const decode = (stored: Bytes) => {
+  const decodeSlowly = (stored: Bytes) => {
     const reader = { bytes: stored, at: prefix.length };
     const key = codec.decode(reader);
     if (key === BAD || reader.at !== stored.length) throw malformedState(name, "a key of another type");
@@ -112,7 +113,7 @@ export function keysOf<K>(name: string, type: KeyType<K>): Keys<K> {
       return checkKey(prefix + codec.encodePrefix(start));
     },
     encode: (key) => toKeyAs(shape, key, prefix) ?? checkKey(prefix + codec.encode(key)),
-    decode: (stored) => (fromKeyAs(shape, stored, prefix.length) as K | undefined) ?? decode(stored),
+    decode: (stored) => (fromKeyAs(shape, stored, prefix.length) as K | undefined) ?? decodeSlowly(stored),
   };
 }
 
@@ -124,10 +125,11 @@ export interface Values<V> {
   readonly decode: (bytes: Bytes) => V;
 }
 
+/** Each conversion first asks the runtime. The slow ones handle the unusual values, and explain mistakes. */
 export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
   const { read, shape } = type;
   const write = writeWhole(type);
-  const decode = (bytes: Bytes) => {
+  const decodeSlowly = (bytes: Bytes) => {
     let json: unknown;
     try {
       json = host.fromJson(bytes);
@@ -144,7 +146,7 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
     if (value === BAD) throw malformedState(name, reason());
     return value;
   };
-  const encode = (value: unknown) => {
+  const encodeSlowly = (value: unknown) => {
     let json: unknown;
     fit.isStoring = true;
     try {
@@ -163,13 +165,13 @@ export function valuesOf<V>(name: string, type: AnyType<V>): Values<V> {
   return {
     load(stored) {
       const value = getAs(shape, stored, BAD);
-      return value === BAD ? decode(host.get(stored) as Bytes) : (value as V | undefined);
+      return value === BAD ? decodeSlowly(host.get(stored) as Bytes) : (value as V | undefined);
     },
     decode(bytes) {
       const value = fromJsonAs(shape, bytes, BAD);
-      return value === BAD ? decode(bytes) : (value as V);
+      return value === BAD ? decodeSlowly(bytes) : (value as V);
     },
-    encode: (value) => toJsonAs(shape, value, "") ?? encode(value),
+    encode: (value) => toJsonAs(shape, value, "") ?? encodeSlowly(value),
   };
 }
 

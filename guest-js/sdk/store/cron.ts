@@ -1,4 +1,8 @@
-// Expressions of cron. The library for Rust has the same rules and messages.
+// Parses a cron expression, and finds the next time at which it is due. The library for Rust has the same rules and
+// messages.
+//
+// An expression has five fields, and may begin with a time zone: `CRON_TZ=Europe/Berlin 0 8 * * MON-FRI`. All times
+// are minutes since 1970. A *local* time is such a number plus the offset of the zone.
 
 import { DAY_MINUTES, findZone, periodOf, repeatsATime, type TimeZone } from "./time-zone.ts";
 
@@ -27,10 +31,14 @@ const SHORTHANDS = new Map([
   ["@yearly", "0 0 1 1 *"],
   ["@annually", "0 0 1 1 *"],
 ]);
+/** The most days that each month can have, by its number from 1. */
 const MONTH_DAYS = [0, 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
 /** The values of each field. A day matches if it is in `days` or in `weekdays`. */
 type Values = [minutes: number[], hours: number[], days: number[], months: number[], weekdays: number[]];
+
+/** Throws an error with this cause. */
+type Fail = (cause: string) => never;
 
 export interface Cron {
   fields: Values;
@@ -38,20 +46,24 @@ export interface Cron {
 }
 
 /** `fail` gets the cause if the expression is wrong, or names no time that exists. */
-export function parseCron(expression: string, fail: (cause: string) => never): Cron {
+export function parseCron(expression: string, fail: Fail): Cron {
   const words = expression.split(/\s+/).filter((word) => word !== "");
   const name = /^(?:CRON_)?TZ=(.*)/.exec(words[0] ?? "")?.[1];
   const zone = findZone(name ?? "UTC") ?? fail(`"${name}" is not a time zone, such as Europe/Berlin`);
-  return { fields: parseFields(name === undefined ? words : words.slice(1), fail), zone };
+  const fieldWords = name === undefined ? words : words.slice(1);
+  return { fields: parseFields(expandShorthand(fieldWords, fail), fail), zone };
 }
 
-function parseFields(words: string[], fail: (cause: string) => never): Values {
+/** Replaces a word such as `@daily` with its five fields. */
+function expandShorthand(words: string[], fail: Fail): string[] {
   const [word = ""] = words;
-  const texts =
-    words.length === 1 && word.startsWith("@")
-      ? (SHORTHANDS.get(word.toLowerCase())?.split(" ") ??
-        fail(`expected @hourly, @daily, @weekly, @monthly or @yearly, not "${word}"`))
-      : words;
+  if (words.length !== 1 || !word.startsWith("@")) return words;
+  const fields = SHORTHANDS.get(word.toLowerCase());
+  if (fields === undefined) fail(`expected @hourly, @daily, @weekly, @monthly or @yearly, not "${word}"`);
+  return fields.split(" ");
+}
+
+function parseFields(texts: string[], fail: Fail): Values {
   if (texts.length !== 5) {
     const fields = "minute, hour, day of month, month and day of week";
     fail(
@@ -61,67 +73,98 @@ function parseFields(words: string[], fail: (cause: string) => never): Values {
   const [minutes, hours, days, months, weekdays] = FIELDS.map((field, at) =>
     (texts[at] as string).split(",").flatMap((item) => valuesOf(item, field, fail)),
   ) as Values;
-  const isEvery = (at: number) => texts[at] === "*" || texts[at] === "*/1";
-  if (!isEvery(4)) return [minutes, hours, isEvery(2) ? [] : days, months, weekdays.map((day) => day % 7)];
-  const exists = months.some((month) => Math.min(...days) <= (MONTH_DAYS[month] as number));
-  return exists ? [minutes, hours, days, months, []] : fail("none of these months has such a day");
+
+  // If both fields for the day are restricted, either may match. If only one is, the other must match nothing.
+  const isEvery = (text: string | undefined) => text === "*" || text === "*/1";
+  const isEveryDay = isEvery(texts[2]);
+  const isEveryWeekday = isEvery(texts[4]);
+  if (isEveryWeekday) {
+    const firstDay = Math.min(...days);
+    const dayExists = months.some((month) => firstDay <= (MONTH_DAYS[month] as number));
+    if (!dayExists) fail("none of these months has such a day");
+    return [minutes, hours, days, months, []];
+  }
+  // Sunday is both 0 and 7.
+  const weekdaysFromZero = weekdays.map((day) => day % 7);
+  return [minutes, hours, isEveryDay ? [] : days, months, weekdaysFromZero];
 }
 
-/** Returns the values of an item of a list: `5`, `1-5` or `*`, perhaps with a step. */
-function valuesOf(item: string, { name, min, max, names }: Field, fail: (cause: string) => never): number[] {
-  const number = (text: string) => (/^\d+$/.test(text) ? Number(text) : Number.NaN);
-  const value = (text: string) => {
-    const found = names.includes(text.toUpperCase()) ? min + names.indexOf(text.toUpperCase()) : number(text);
-    const named = names.length > 0 ? ` or ${names[0]} to ${names.at(-1)}` : "";
-    return found >= min && found <= max
-      ? found
-      : fail(`the ${name} is ${min} to ${max}${named}, not "${text}"`);
-  };
+/** Returns the values of one item of a comma-separated list: `5`, `1-5` or `*`, perhaps with a step such as `/2`. */
+function valuesOf(item: string, field: Field, fail: Fail): number[] {
+  const { name, min, max } = field;
+  const isWeek = max === 7;
+  // An open range of weekdays ends on Saturday, because 7 is Sunday again.
+  const end = isWeek ? 6 : max;
   const [range, stepText] = splitOnce(item, "/");
   const [from, to] = splitOnce(range, "-");
-  const isWeek = max === 7;
-  const end = isWeek ? 6 : max;
-  const first = range === "*" ? min : value(from);
-  let last = to !== undefined ? value(to) : range === "*" || stepText ? Math.max(first, end) : first;
-  // Sunday ends `FRI-SUN`.
+
+  const first = range === "*" ? min : parseValue(from, field, fail);
+  let last = first;
+  if (to !== undefined) last = parseValue(to, field, fail);
+  else if (range === "*" || stepText) last = Math.max(first, end);
+  // In `FRI-SUN`, Sunday is the 7.
   if (isWeek && first > 0 && last === 0) last = 7;
   if (first > last) fail(`the range "${range}" runs backwards`);
-  const [step, stepMax] = [number(stepText ?? "1"), end - min + 1];
+
+  const step = parseNumber(stepText ?? "1");
+  const stepMax = end - min + 1;
   if (!(step >= 1 && step <= stepMax)) fail(`the step of the ${name} is 1 to ${stepMax}, not "${stepText}"`);
-  return Array.from({ length: Math.floor((last - first) / step) + 1 }, (_, at) => first + at * step);
+  const values = [];
+  for (let value = first; value <= last; value += step) values.push(value);
+  return values;
 }
 
-function splitOnce(text: string, separator: string): [string, string?] {
+/** Parses a number, or a name such as `JAN`. */
+function parseValue(text: string, { name, min, max, names }: Field, fail: Fail): number {
+  const nameIndex = names.indexOf(text.toUpperCase());
+  const value = nameIndex >= 0 ? min + nameIndex : parseNumber(text);
+  if (value >= min && value <= max) return value;
+  const named = names.length > 0 ? ` or ${names[0]} to ${names.at(-1)}` : "";
+  return fail(`the ${name} is ${min} to ${max}${named}, not "${text}"`);
+}
+
+/** Returns NaN for anything but digits. */
+function parseNumber(text: string): number {
+  return /^\d+$/.test(text) ? Number(text) : Number.NaN;
+}
+
+function splitOnce(text: string, separator: string): [before: string, after?: string] {
   const at = text.indexOf(separator);
   return at < 0 ? [text] : [text.slice(0, at), text.slice(at + 1)];
 }
 
 /**
- * Returns the first time after the minute `after`. Both are minutes since 1970.
+ * Returns the first minute after `after` at which the expression is due.
  *
- * A time that the clocks skip is due when they do so, and one that they repeat is due once. An expression for every
- * hour keeps its rhythm instead.
+ * If the clocks skip a matching time, it is due at the moment of the change. If they repeat one, it is due only the
+ * first time. Neither rule applies to an expression for every hour, which simply keeps its rhythm.
  */
 export function nextMinute({ fields, zone }: Cron, after: number): number {
-  const keepsRhythm = new Set(fields[1]).size === 24;
+  const [, hours] = fields;
+  const keepsRhythm = new Set(hours).size === 24;
+  // The search goes through the periods in which the zone has one offset.
   let period = periodOf(zone, after);
-  for (let first = after + 1; ; ) {
-    const local = firstMatch(fields, first + period.offset);
+  let start = after + 1;
+  for (;;) {
+    const local = firstMatch(fields, start + period.offset);
     const due = local - period.offset;
     if (due < period.end) {
       if (keepsRhythm || !repeatsATime(zone, due)) return due;
-      first = due + 1;
+      start = due + 1;
       continue;
     }
-    first = period.end;
-    period = periodOf(zone, first);
-    if (!keepsRhythm && local < first + period.offset) return first;
+    // The clocks change before the match.
+    start = period.end;
+    period = periodOf(zone, start);
+    const isSkipped = local < start + period.offset;
+    if (isSkipped && !keepsRhythm) return start;
   }
 }
 
-/** Returns the first local time from `start` on that the fields name. */
+/** Returns the first matching local time from `start` on. Skips a whole day or hour that does not match. */
 function firstMatch([minutes, hours, days, months, weekdays]: Values, start: number): number {
-  for (let minute = start; ; ) {
+  let minute = start;
+  for (;;) {
     const date = new Date(minute * 60_000);
     const ofDay = 60 * date.getUTCHours() + date.getUTCMinutes();
     const isDay = days.includes(date.getUTCDate()) || weekdays.includes(date.getUTCDay());

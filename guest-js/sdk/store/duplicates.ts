@@ -1,13 +1,14 @@
-// Notes on the fields that several rows share in a staged unique index.
+// Tracks the duplicates in a staged unique index, which is an index that is still filled in the background.
 //
-// Such an index accepts duplicates, because it is not complete yet. Each write keeps the notes up to date. So the
-// deployment that begins to use the index finds all duplicates without a scan.
+// Such an index cannot refuse duplicates, because it is not complete yet. Instead, the store has a *note* for each
+// indexed value (a *field*) that several rows share, and each write keeps the notes up to date. So the deployment that
+// begins to use the index finds all duplicates without a scan.
 
 import { type Bytes, host } from "../runtime.ts";
 import { KEYS_ONLY } from "./cursor.ts";
 import { KEY_BYTES_MAX, past, put, remove, removeRange, SCAN_KEYS_MAX } from "./store.ts";
 
-/** In the key of a note, the start of the index entries follows this prefix: the name of the index, and the field. */
+/** A note has no value. Its key is this prefix, and then what its index entries share: the index's name and the field. */
 export const NOTES: Bytes = "quorate.duplicates\0";
 /** The number of notes that are read for a message. */
 const READ_MAX = 10;
@@ -19,7 +20,7 @@ export function noteKey(field: Bytes): Bytes | undefined {
 
 /** Stores this note if its field has several entries, and deletes it otherwise. */
 export function updateNote(note: Bytes): void {
-  if (firstKeys(note.slice(NOTES.length), 2).length === 2) put(note, "");
+  if (firstTwoEntries(note).length === 2) put(note, "");
   else if (host.has(note)) remove(note);
 }
 
@@ -28,21 +29,25 @@ export function hasNotes(indexPrefix: Bytes): boolean {
 }
 
 /**
- * Deletes the notes that are left from the time in which an index was staged. Notes beyond the limit of a scan stay,
- * and are harmless, because their entries are always looked up.
+ * Deletes the notes of an index that is no longer staged. Notes beyond the limit of a scan stay. They are harmless,
+ * because no note is trusted without a look at its entries.
  */
 export function deleteNotes(indexPrefix: Bytes): void {
   removeRange(NOTES + indexPrefix, past(NOTES + indexPrefix), SCAN_KEYS_MAX);
 }
 
-/** Returns two entries for each of the first fields that have a note. */
+/** Returns examples of duplicates: two index entries for each of the first notes. */
 export function firstDuplicates(indexPrefix: Bytes): Bytes[][] {
-  const pairs = firstKeys(NOTES + indexPrefix, READ_MAX).map((note) =>
-    firstKeys(note.slice(NOTES.length), 2),
-  );
-  return pairs.filter((pair) => pair.length === 2);
+  const notes = firstKeys(NOTES + indexPrefix, READ_MAX);
+  return notes.map(firstTwoEntries).filter((entries) => entries.length === 2);
+}
+
+/** Returns up to two of the index entries that a note is about. */
+function firstTwoEntries(note: Bytes): Bytes[] {
+  return firstKeys(note.slice(NOTES.length), 2);
 }
 
 function firstKeys(prefix: Bytes, limit: number): Bytes[] {
+  // In the result of a scan, keys and values alternate.
   return host.scan(prefix, past(prefix), KEYS_ONLY, limit).filter((_, at) => at % 2 === 0);
 }

@@ -1,4 +1,7 @@
-// The methods that all collections of jobs have, however their workers report.
+// The base class of both kinds of job collections, with the methods that add, read, cancel and migrate jobs.
+//
+// The kinds differ in how a worker reports: with the author's own commands (jobs.ts), or with a command of the
+// library (typed-jobs.ts). job-scheduler.ts explains the states of a job.
 
 import { type Context, type ReadContext, synchronous } from "../context.ts";
 import type { Bytes } from "../runtime.ts";
@@ -18,7 +21,7 @@ import { declareStored } from "./stored.ts";
 export interface JobLimits {
   /** The number of attempts, 10 by default. */
   attempts?: number;
-  /** The worker loses the job if it reports nothing for so many seconds, 60 by default. */
+  /** The worker loses the job if it reports nothing for this many seconds, 60 by default. */
   leaseSeconds?: number;
 }
 
@@ -36,6 +39,7 @@ export abstract class JobList<J> {
     this.records = scheduler.records;
     this.limits = limits;
     declareCollection(scheduler);
+    // The keys of the jobs themselves continue with the byte 0 (job-records.ts).
     declareStored({ name: scheduler.name, kind: "jobs", rows: [0], key: t.u64(), value: type });
   }
 
@@ -60,12 +64,9 @@ export abstract class JobList<J> {
   failedAfter(_cx: ReadContext, id = 0n): Range<Job<J>> {
     const { records } = this;
     const jobOf = (key: Bytes): Entry => [key, records.bytesOf(idOf(key)) ?? ""];
-    return new Range(
-      records.idsAfter(id, "failed"),
-      KEYS_ONLY,
-      (_, value) => records.values.decode(value),
-      jobOf,
-    );
+    const decode = (_: Bytes, value: Bytes) => records.values.decode(value);
+    // The list of failed jobs has only their ids, like an index.
+    return new Range(records.idsAfter(id, "failed"), KEYS_ONLY, decode, jobOf);
   }
 
   totals(_cx: ReadContext): JobTotals {
@@ -94,6 +95,7 @@ export abstract class JobList<J> {
     rename(oldName, this.records.name);
   }
 
+  /** Creates a job, and returns its id. `settings` override the limits of the collection. */
   protected add(cx: Context, payload: J, capability: string, settings?: JobLimits): bigint {
     const attempts = settings?.attempts ?? this.limits.attempts ?? 10;
     const leaseSeconds = settings?.leaseSeconds ?? this.limits.leaseSeconds ?? 60;

@@ -16,14 +16,18 @@ import { past, put, remove, valueTooLarge } from "./store.ts";
 const { fromIntegerKey, toIntegerKey } = host;
 
 const JOB_BYTES_MAX = 128 << 10;
-/** The number of lost jobs for each slot, after which a worker without a report gets no more. */
+/** A worker gets no more jobs once this many leases for each of its slots have expired since its last report. */
 export const LOST_PER_SLOT_MAX = 3;
 const NO_TOTALS = "\0".repeat(6 * 8);
 
+// The byte for each kind of key.
 const JOB = "\0";
+/** The list of the waiting jobs, by capability and id. */
 const WAITING = "\x01";
+/** The list of the failed jobs, by id. */
 const FAILED = "\x02";
 const WORKER = "\x03";
+/** The list of the workers with a free slot, once for each of their capabilities. */
 const FREE = "\x04";
 // Only typed jobs have these two: the idempotency key, and a result that waits for `onDone`.
 export const KEY = "\x05";
@@ -42,6 +46,7 @@ const KEYS: Record<string, KeyType<unknown>> = {
 const workerFields = {
   session: t.uuid(),
   capabilities: t.array(t.string()),
+  /** The number of jobs that the worker takes at a time. */
   slots: t.u32(),
   jobs: t.array(t.u64()),
   /** The time at which the worker last got or left a job, in microseconds. */
@@ -51,10 +56,10 @@ const workerFields = {
 };
 const Worker = t.object({
   ...workerFields,
-  /** The ones of `jobs` that the worker has not confirmed yet. Absent if it confirms no jobs. */
+  /** The jobs that the worker has not confirmed yet. Absent for a worker that does not confirm its jobs. */
   offers: t.array(t.u64()).optional(),
 });
-/** `Worker` would store an absent `offers` as null. */
+/** The type for writing a worker without `offers`. `Worker` would store that field as null. */
 const PlainWorker = t.object(workerFields);
 export type Worker = Infer<typeof Worker>;
 
@@ -119,7 +124,7 @@ export class JobRecords<J> {
     return { prefix: this.prefix, start: past(prefix + idKey(id)), end: past(prefix) };
   }
 
-  /** Stores a job in a new state. The caller takes it from the waiting ones. */
+  /** Stores a job in a new state. If it was waiting, the caller removes it from that list. */
   save(job: Job<J>, state: JobState): void {
     const totals = this.totals();
     const isNew = job.id > totals.submitted;
@@ -148,7 +153,8 @@ export class JobRecords<J> {
   /** Deletes the oldest failed job, if there are more than `max`. */
   limitFailed(max: number): void {
     const totals = this.totals();
-    const oldest = totals.failed > max && firstKey(this.prefix + FAILED);
+    if (totals.failed <= max) return;
+    const oldest = firstKey(this.prefix + FAILED);
     if (!oldest) return;
     totals.failed--;
     this.setTotals(totals);
@@ -158,11 +164,14 @@ export class JobRecords<J> {
 
   /** Returns the key of the oldest job that waits for one of these capabilities. */
   oldestWaiting(capabilities: string[]): Bytes | undefined {
-    if (this.capability)
+    if (this.capability) {
+      // A worker of typed jobs takes them all, whichever capability they name.
       return capabilities.includes(this.capability) ? firstKey(this.prefix + WAITING) : undefined;
+    }
     let oldest: Bytes | undefined;
     for (const capability of capabilities) {
       const key = firstKey(this.prefix + WAITING + host.toStringKey(capability));
+      // The last eight bytes are the id.
       if (key && (!oldest || key.slice(-8) < oldest.slice(-8))) oldest = key;
     }
     return oldest;
@@ -172,8 +181,10 @@ export class JobRecords<J> {
   freeWorker(capability: string, except: string | null): Bytes | undefined {
     const prefix = this.prefix + FREE + host.toStringKey(this.capability ?? capability);
     const next = cursor(prefix, past(prefix), KEYS_ONLY, 2);
+    // The last 16 bytes of a key are the session.
     const first = next()?.[0].slice(-16);
-    return except !== null && first === fromUuid(except) ? next()?.[0].slice(-16) : first;
+    if (except === null || first !== fromUuid(except)) return first;
+    return next()?.[0].slice(-16);
   }
 
   worker(session: Bytes): Worker | undefined {
@@ -222,9 +233,12 @@ export class JobRecords<J> {
     return state === "failed" ? this.prefix + FAILED + idKey(id) : undefined;
   }
 
+  /** Returns the keys of a worker in the list of the free ones. */
   private freeKeys(session: Bytes, worker: Worker | undefined): Bytes[] {
     if (!worker || !isFree(worker)) return [];
     const order = toIntegerKey(worker.jobs.length, 4, false) + toIntegerKey(worker.since, 8, false);
-    return worker.capabilities.map((it) => this.prefix + FREE + host.toStringKey(it) + order + session);
+    return worker.capabilities.map(
+      (capability) => this.prefix + FREE + host.toStringKey(capability) + order + session,
+    );
   }
 }

@@ -1,7 +1,18 @@
 // Gives jobs to workers, and takes them back (docs/build/jobs.md, "Assignment").
 //
-// A worker that confirms its jobs gets each one as an offer. The attempt counts only from the confirmation on, so
-// a dead worker uses up no attempts.
+// A worker is a session with capabilities, and has a slot for each job that it takes at a time. A job is in one of
+// four states:
+//
+// - *waiting*: no worker is free. The next free worker gets the oldest waiting job.
+// - *running*: a worker has it, and must report before its lease expires. A job that is done is deleted.
+// - *pausing*: the worker has reported a failure, and the next attempt follows after a backoff.
+// - *failed*: no attempt is left.
+//
+// Each running or pausing job has one timer, for the end of its lease or backoff. If the lease expires or the session
+// ends, the next attempt needs no backoff.
+//
+// A worker that confirms its jobs gets each one as an *offer* first. The attempt counts only from the confirmation on,
+// so a dead worker uses up no attempts.
 
 import { byteLength, fromUuid, toUuid, truncate } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
@@ -18,12 +29,12 @@ import { cancelTimer, remove, setTimer } from "./store.ts";
 export const CAPABILITY_BYTES_MAX = 256;
 /** An operation moves jobs to or from a worker until they reach this size. A timer moves the rest. */
 const MOVED_BYTES_MAX = 64 << 10;
-/** A flag in the id of a timer: it restarts the leases and pauses of the jobs after that id. */
+/** The key of a job's timer ends with its id. With this bit, the timer instead restarts those of all later jobs. */
 const RESTART = 1n << 63n;
 const ERROR_BYTES_MAX = 1024;
 /** The oldest failed jobs beyond this number are deleted. */
 const FAILED_MAX = 10_000;
-const PAUSE_SECONDS_MAX = 60;
+const BACKOFF_SECONDS_MAX = 60;
 /** The time in which a worker must confirm an offer. */
 const OFFER_SECONDS = 5;
 /** The capability with the number of jobs that a worker takes at a time. */
@@ -32,6 +43,9 @@ const SLOTS_MAX = 32;
 const U32_MAX = 0xffff_ffff;
 
 export type FailureHandler<J> = (cx: Context, job: Job<J>) => Ignored;
+
+/** Whether the next attempt at a job follows at once, or after a backoff. */
+type Retry = "at-once" | "after-backoff";
 
 export abstract class JobScheduler<J> implements Collection {
   readonly name: string;
@@ -79,7 +93,7 @@ export abstract class JobScheduler<J> implements Collection {
   /** Ends an attempt that the worker has reported as failed. */
   fail(cx: Context, job: Job<J>, error: string): void {
     const session = job.worker as string;
-    this.endAttempt(cx, job, error, true);
+    this.endAttempt(cx, job, error, "after-backoff");
     this.release(cx, session, job.id);
     this.report(cx, job);
   }
@@ -108,10 +122,9 @@ export abstract class JobScheduler<J> implements Collection {
     if (job.worker !== null) this.release(cx, job.worker, job.id);
   }
 
-  /** Starts the lease of a running job, or the pause after a failed attempt. */
+  /** Starts the lease of a running job, or the backoff after a failed attempt. */
   startTimer({ id, state, leaseSeconds, attempt }: Job<J>): void {
-    const seconds =
-      state === "running" ? leaseSeconds : Math.min(2 ** Math.max(attempt - 1, 0), PAUSE_SECONDS_MAX);
+    const seconds = state === "running" ? leaseSeconds : backoffSeconds(attempt);
     setTimer(this.timerKey(id), host.time() + seconds * 1_000_000);
   }
 
@@ -119,21 +132,20 @@ export abstract class JobScheduler<J> implements Collection {
     this.records.checkEntry(key, value);
   }
 
-  /** A version without this collection may have got the timers, and the jobs would then never continue. */
+  /** Restarts all timers. If they fired in a version without this collection, their jobs would never continue. */
   activate(): void {
     const { running, pausing } = this.records.totals();
     if (running + pausing > 0) setTimer(this.timerKey(RESTART), host.time());
   }
 
+  /** Makes a new session a worker, and gives it waiting jobs. With `confirms`, it gets them as offers. */
   begin(cx: Context, session: Bytes, list: CapabilityList, confirms = false): boolean {
     const capabilities = list
       .filter(([name]) => name !== SLOTS)
       .map(([name, value]) => `${name}=${value}`)
       .filter((capability) => byteLength(capability) <= CAPABILITY_BYTES_MAX);
     if (capabilities.length === 0 || host.has(this.sessionsPrefix + session)) return false;
-    const wanted = list.find(([name]) => name === SLOTS)?.[1] ?? "";
-    const slots =
-      /^\+?\d+$/.test(wanted) && Number(wanted) <= U32_MAX ? Math.min(Number(wanted), SLOTS_MAX) : 1;
+    const slots = slotsOf(list);
     const since = host.time();
     const worker: Worker = { session: toUuid(session), capabilities, slots, jobs: [], since, lost: 0 };
     if (confirms) worker.offers = [];
@@ -142,6 +154,7 @@ export abstract class JobScheduler<J> implements Collection {
     return true;
   }
 
+  /** Takes the jobs from a worker whose session has ended. Returns false if another operation must take the rest. */
   end(cx: Context, session: Bytes, isClosedByClient: boolean): boolean {
     const worker = this.records.worker(session);
     if (!worker) return true;
@@ -163,13 +176,13 @@ export abstract class JobScheduler<J> implements Collection {
       }
       // The worker gave the job back on purpose, so this attempt does not count.
       if (isClosedByClient) job.attemptsLeft = Math.min(job.attemptsLeft + 1, U32_MAX);
-      this.endAttempt(cx, job, "the session of the worker has ended", false);
+      this.endAttempt(cx, job, "the session of the worker has ended", "at-once");
       this.report(cx, job);
     }
     return true;
   }
 
-  /** Handles the end of a lease or a pause, or continues the work of an earlier operation. */
+  /** Handles the end of a lease or a backoff, or continues the work of an earlier operation. */
   timer(cx: Context, { key }: FiredTimer): boolean {
     if (key.startsWith(this.assignTimer)) {
       this.updateWorker(key.slice(this.assignTimer.length), (worker) => this.assignWaiting(cx, worker));
@@ -189,6 +202,7 @@ export abstract class JobScheduler<J> implements Collection {
     return true;
   }
 
+  /** Tells a worker that it has got a job. */
   protected abstract send(cx: Context, worker: Worker, job: Job<J>): void;
 
   protected endPause(cx: Context, job: Job<J>): void {
@@ -203,6 +217,7 @@ export abstract class JobScheduler<J> implements Collection {
     return this.records.prefix + idKey(id);
   }
 
+  /** Restarts the timers of a batch of the jobs after this id. Sets a timer for the next batch. */
   private restartTimers(after: bigint): void {
     const { start, end } = this.records.idsAfter(after, "all");
     const next = cursor(start, end);
@@ -226,7 +241,9 @@ export abstract class JobScheduler<J> implements Collection {
     if (worker.offers) {
       worker.offers = [...worker.offers, job.id];
       setTimer(this.timerKey(job.id), host.time() + OFFER_SECONDS * 1_000_000);
-    } else this.startTimer(job);
+    } else {
+      this.startTimer(job);
+    }
     this.send(cx, worker, job);
   }
 
@@ -268,9 +285,14 @@ export abstract class JobScheduler<J> implements Collection {
     this.updateWorker(session, (worker) => {
       wasOffer = takeOffer(worker, job.id);
       leave(worker, job.id);
-      // The worker gets no more jobs until it reports.
-      if (wasOffer) worker.lost = LOST_PER_SLOT_MAX * worker.slots;
-      else if (++worker.lost === LOST_PER_SLOT_MAX * worker.slots) {
+      const lostMax = LOST_PER_SLOT_MAX * worker.slots;
+      if (wasOffer) {
+        // After one missed offer, the worker gets no more jobs until it reports.
+        worker.lost = lostMax;
+        return;
+      }
+      worker.lost++;
+      if (worker.lost === lostMax) {
         console.warn(`${this.name}: session ${worker.session} reports nothing, and gets no more jobs`);
       }
     });
@@ -278,17 +300,17 @@ export abstract class JobScheduler<J> implements Collection {
       this.withdraw(cx, job);
       return;
     }
-    this.endAttempt(cx, job, "the worker did not report in time", false);
+    this.endAttempt(cx, job, "the worker did not report in time", "at-once");
     this.updateWorker(session, (worker) => this.assignWaiting(cx, worker));
     this.report(cx, job);
   }
 
-  /** Handles an attempt that came to nothing. `report` must get the job afterwards. */
-  private endAttempt(cx: Context, job: Job<J>, error: string, pauses: boolean): void {
+  /** Counts a failed attempt, and moves the job to its next state. The caller must then call `report`. */
+  private endAttempt(cx: Context, job: Job<J>, error: string, retry: Retry): void {
     cancelTimer(this.timerKey(job.id));
     job.error = truncate(error, ERROR_BYTES_MAX);
     job.attemptsLeft = Math.max(job.attemptsLeft - 1, 0);
-    if (job.attemptsLeft > 0 && !pauses) {
+    if (job.attemptsLeft > 0 && retry === "at-once") {
       this.assignOrWait(cx, job);
       return;
     }
@@ -297,7 +319,7 @@ export abstract class JobScheduler<J> implements Collection {
     if (job.attemptsLeft > 0) this.startTimer(job);
   }
 
-  /** Calls the module for a failed job. The module may use this collection, so all workers must be stored. */
+  /** Runs `onFailed` for a failed job. That may use this collection, so the workers must be stored first. */
   private report(cx: Context, job: Job<J>): void {
     if (job.state !== "failed") return;
     synchronous(this.onFailed?.(cx, job));
@@ -314,6 +336,19 @@ export abstract class JobScheduler<J> implements Collection {
   }
 }
 
+/** Returns 1 s after the first attempt, then 2 s, 4 s and so on. */
+function backoffSeconds(attempt: number): number {
+  return Math.min(2 ** Math.max(attempt - 1, 0), BACKOFF_SECONDS_MAX);
+}
+
+/** Returns the number of slots that a session asks for. A value that Rust would not parse as a `u32` means 1. */
+function slotsOf(capabilities: CapabilityList): number {
+  const wanted = capabilities.find(([name]) => name === SLOTS)?.[1] ?? "";
+  const isValid = /^\+?\d+$/.test(wanted) && Number(wanted) <= U32_MAX;
+  return isValid ? Math.min(Number(wanted), SLOTS_MAX) : 1;
+}
+
+/** Frees the slot of a job. */
 function leave(worker: Worker, id: bigint): void {
   worker.jobs = worker.jobs.filter((other) => other !== id);
   takeOffer(worker, id);

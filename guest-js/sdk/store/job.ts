@@ -20,7 +20,7 @@ export interface Job<J> {
   attempt: number;
   /** The number of attempts that may still fail, including the current one. */
   attemptsLeft: number;
-  /** The worker loses the job if it reports nothing for so many seconds. */
+  /** The worker loses the job if it reports nothing for this many seconds. */
   leaseSeconds: number;
   /** The reason why the last attempt failed. */
   error: string | null;

@@ -1,4 +1,5 @@
-// Jobs that clients do for a module, and report with commands of the module.
+// Jobs whose workers report with the author's own commands, and the function `jobs`. That function declares these if
+// its options have a `capability`, and otherwise typed jobs (typed-jobs.ts).
 
 import { byteLength } from "../bytes.ts";
 import type { Context } from "../context.ts";

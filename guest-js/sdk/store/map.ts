@@ -32,8 +32,10 @@ export class StoredMap<K, V> extends Keyed<K> {
     this.#valueType = valueType;
     const { prefix, encode: encodeKey } = this.storedKeys;
     const { load, encode } = this.storedValues;
-    const [keyShape, shape] = [keyType.shape, valueType.shape];
-    // Most commands consist of these two. So they ask the runtime directly, and save the calls in between.
+    const keyShape = keyType.shape;
+    const shape = valueType.shape;
+    // Most commands consist of these two, so they skip the wrappers of collection.ts and ask the runtime directly. For
+    // an unusual key or value, the runtime returns `undefined` or `BAD`, and the wrappers take over.
     this.get = (_, key) => {
       const value = getAs(shape, toKeyAs(keyShape, key, prefix) ?? encodeKey(key), BAD);
       return value === BAD ? load(encodeKey(key)) : (value as V | undefined);
@@ -89,9 +91,9 @@ export class StoredMap<K, V> extends Keyed<K> {
     const oldValues = valuesOf(this.name, old);
     requireOneVersion(this.name);
     const convertValue = (key: Bytes, value: Bytes, budget: Budget) => {
-      const bytes = this.storedValues.encode(
-        synchronous(toNew(oldValues.decode(withoutVersion(value)), this.storedKeys.decode(key))),
-      );
+      const oldValue = oldValues.decode(withoutVersion(value));
+      const newValue = synchronous(toNew(oldValue, this.storedKeys.decode(key)));
+      const bytes = this.storedValues.encode(newValue);
       budget.spend(bytes.length);
       put(key, bytes);
     };
@@ -107,6 +109,7 @@ export class StoredMap<K, V> extends Keyed<K> {
   }
 }
 
+/** A plain map. A table extends `StoredMap` too, but declares a collection of its own. */
 class DeclaredMap<K, V> extends StoredMap<K, V> {
   constructor(name: string, key: KeyType<K>, value: AnyType<V>) {
     super(name, key, value);

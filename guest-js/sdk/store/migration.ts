@@ -1,5 +1,8 @@
 // Runs a migration in as many steps as its conversions need.
 //
+// A *conversion* is a call such as `map.migrate` or `renameFrom` in the author's migration function. It consists of
+// *passes* over stored keys.
+//
 // A closure cannot outlive its operation. So a conversion that has used up its budget leaves the module's
 // function with an exception, and the next step calls the function again. The cursor has the finished
 // conversions, which are then skipped, and the position in the current one.
@@ -29,18 +32,22 @@ export type Migration = (cx: Context, step: MigrationStep) => void | { cursor: s
 /** A part of a conversion. Begins at a stored key, and returns the key at which to continue. */
 export type Pass = (from: Bytes, budget: Budget) => Bytes | undefined;
 
+/** The part of the state that the cursor carries from step to step, as JSON. */
 interface Progress {
   /** The names of the finished conversions. A migration across several versions can have a name twice. */
   finished: string[];
   /** The pass of the first unfinished conversion. */
   pass: number;
+  /** The cursor that the author's function has returned. */
   cursor?: string | undefined;
 }
 
+/** The state of the running step. */
 interface Conversions {
   progress: Progress;
   /** The position in the current pass. */
   from: Bytes;
+  /** The names of the conversions that the author's function has called in this step. */
   called: string[];
   budget: Budget;
   /** The number of changes after the last conversion. */
@@ -61,7 +68,8 @@ export function convert(name: string, passes: Pass[]): void {
   if (!state || state.isConverting) throw misuse(`${name} can be converted only directly in a migration`);
   const timesIn = (names: string[]) => names.filter((other) => other === name).length;
   state.called.push(name);
-  if (!state.stop && timesIn(state.progress.finished) < timesIn(state.called)) {
+  const isFinished = timesIn(state.called) <= timesIn(state.progress.finished);
+  if (!state.stop && !isFinished) {
     state.isConverting = true;
     try {
       if (run(state, name, passes)) state.progress.finished.push(name);
@@ -85,7 +93,8 @@ export function forgetVersions(name: string): Pass {
 
 /** Moves all entries of the collection `oldName` to the collection `name`, and then runs the passes `then`. */
 export function rename(oldName: string, name: string, then: Pass[] = []): void {
-  const [old, prefix] = [prefixOf(oldName), prefixOf(name)];
+  const old = prefixOf(oldName);
+  const prefix = prefixOf(name);
   if (old === prefix) return;
   requireOneVersion(oldName);
   const move = (key: Bytes, value: Bytes) => {
@@ -96,12 +105,14 @@ export function rename(oldName: string, name: string, then: Pass[] = []): void {
     put(moved, value);
     remove(key);
   };
-  convert(name, [(from, budget) => visit(old, from, budget, move), forgetVersions(oldName), ...then]);
+  const moveAll: Pass = (from, budget) => visit(old, from, budget, move);
+  convert(name, [moveAll, forgetVersions(oldName), ...then]);
 }
 
 /** In a migration: deletes all entries of a collection or index of another version. The rules of `migrate` apply. */
 export function deleteCollection(_cx: Context, name: string): void {
-  convert(name, [(from, budget) => visit(prefixOf(name), from, budget, remove), forgetVersions(name)]);
+  const removeAll: Pass = (from, budget) => visit(prefixOf(name), from, budget, remove);
+  convert(name, [removeAll, forgetVersions(name)]);
 }
 
 /** Returns true if the conversion is finished. Mistakes fail with small data too, so that tests show them. */
@@ -141,11 +152,13 @@ export function runStep(
   phase.current = "migrating";
   try {
     const result = synchronous(migrate(cx, { ...step, cursor: progress.cursor }));
+    // The function has returned although a conversion threw, so it has caught that exception.
     if (state.stop) throw state.stop.isPause ? caught() : state.stop.error;
     if (typeof result?.cursor !== "string") return undefined;
     progress.cursor = result.cursor;
   } catch (error) {
     if (!state.stop?.isPause) throw error;
+    // A pause must arrive here as it was thrown, and without further changes.
     if (error !== state.stop.error || changes() !== state.changes) throw caught();
   } finally {
     conversions = undefined;

@@ -1,4 +1,4 @@
-// Changes of some fields of a row.
+// Checks the argument of `patch`, which changes some fields of a row and keeps the others.
 
 import { hasFields } from "../types/object.ts";
 import type { AnyType } from "../types/type.ts";
@@ -8,7 +8,8 @@ export type Patch<V> = { [Name in keyof V]?: V[Name] | (undefined extends V[Name
 
 /** Returns the fields that a patch sets in a row of the collection `name`. Storing the row checks their values. */
 export function changedFields(name: string, { fields }: AnyType, patch: unknown): object {
-  if (!fields) throw new TypeError(`the values of ${name} are no t.object, so use update instead of patch`);
+  if (!fields)
+    throw new TypeError(`the values of ${name} are not a t.object, so use update instead of patch`);
   if (!hasFields(patch)) throw new TypeError(`a patch for ${name} must be an object with some of its fields`);
   const changes = Object.entries(patch).filter(([field, value]) => {
     const type = fields.get(field);

@@ -1,4 +1,5 @@
-// A part of a collection, in order. It is read as far as it is used.
+// A range: the entries of a collection or index between two bounds, in order. It is lazy, and reads the store only as
+// far as the caller takes items.
 
 import { fromHex, toHex } from "../bytes.ts";
 import { synchronous } from "../context.ts";
@@ -16,6 +17,7 @@ const PAGE_BYTES = 256 << 10;
 const SKIPPED_MAX = 10_000;
 const SKIPPED_BYTES_MAX = 4 << 20;
 const INEQUALITIES = ["gt", "gte", "lt", "lte"];
+/** Stands for an item that a filter has dropped, or whose row the loop has met before. */
 const SKIPPED: unique symbol = Symbol("skipped");
 
 type Prefix<K> = K extends string
@@ -46,7 +48,7 @@ export interface Span {
   readonly keyEnd?: number | undefined;
 }
 
-/** In an index, more bytes follow the encoded key. */
+/** Converts bounds to stored keys. In an index, more bytes follow the encoded key, so a bound uses `past` to cover them. */
 export function spanOf<K>(keys: Keys<K>, bounds: Bounds<K> | undefined): Span {
   const prefix = keys.prefix;
   let start = prefix;
@@ -60,8 +62,13 @@ export function spanOf<K>(keys: Keys<K>, bounds: Bounds<K> | undefined): Span {
     // An `eq` that is undefined by mistake must not select everything.
     if (value === undefined && !isExact) continue;
     const key = kind === "prefix" ? keys.encodePrefix(value) : keys.encode(value);
-    const lower = kind === "gt" ? past(key) : isExact || kind === "gte" ? key : start;
-    const upper = kind === "lt" ? key : isExact || kind === "lte" ? past(key) : end;
+    let lower = start;
+    if (isExact || kind === "gte") lower = key;
+    else if (kind === "gt") lower = past(key);
+    let upper = end;
+    if (isExact || kind === "lte") upper = past(key);
+    else if (kind === "lt") upper = key;
+    // Each bound can only narrow the span.
     if (lower > start) start = lower;
     if (upper < end) end = upper;
     if (kind === "eq") keyEnd = key.length;
@@ -72,7 +79,7 @@ export function spanOf<K>(keys: Keys<K>, bounds: Bounds<K> | undefined): Span {
 /** Returns `limit` within the number of keys that one scan visits. */
 export function clamped(limit: number, min: number): number {
   if (typeof limit !== "number" || Number.isNaN(limit))
-    throw new TypeError(`the limit ${limit} is no number`);
+    throw new TypeError(`the limit ${limit} is not a number`);
   return Math.max(min, Math.min(Math.floor(limit), SCAN_KEYS_MAX));
 }
 
@@ -84,7 +91,7 @@ export class Range<T> implements Iterable<T> {
   declare private readonly decode: (key: Bytes, value: Bytes) => T | typeof SKIPPED;
   /** Finds the row for the entry of an index. */
   declare private readonly rowOf: ((key: Bytes) => Entry) | undefined;
-  /** `decode` up to the last filter, if there is one. */
+  /** `decode` without the `map`s after the last filter. It tells whether an entry is skipped. Absent without a filter. */
   declare private readonly sieve: Range<unknown>["decode"] | undefined;
 
   constructor(
@@ -156,22 +163,26 @@ export class Range<T> implements Iterable<T> {
    * `until`. A page that has grown further returns its first half, with the cursor at which to split it.
    */
   page(previous: string | null | undefined, limit: number, until?: string | null): Page<T> {
-    const length = clamped(clamped(limit, 1) * (until ? 2 : 1), 1);
+    let length = clamped(limit, 1);
+    if (until) length = clamped(2 * length, 1);
     const { prefix, start, end } = this.between(previous, until);
     const next = cursor(start, end, this.flags, Math.min(length + 1, 64));
     const items: T[] = [];
     const met = this.metRows();
     const keys: Bytes[] = [];
+    // Ends the page before the end of the span.
     const cut = () => {
       if (until) items.length = Math.ceil(items.length / 2);
-      return { items, next: toHex((keys[items.length - 1] as Bytes).slice(prefix.length)) };
+      const lastKey = keys[items.length - 1] as Bytes;
+      return { items, next: toHex(lastKey.slice(prefix.length)) };
     };
     let bytes = 0;
     let skipped = 0;
     let skippedBytes = 0;
     for (let entry = next(); entry; entry = next()) {
       const isFull = items.length === length || bytes >= PAGE_BYTES;
-      // A full page has a cursor only if another item follows.
+      // A full page has a cursor only if another item follows. Without a filter, this entry proves that. With one, the
+      // loop goes on until an entry passes it.
       const decode = isFull ? this.sieve : this.decode;
       if (!decode || skipped === SKIPPED_MAX || skippedBytes >= SKIPPED_BYTES_MAX) {
         if (items.length === 0) throw skipsTooMany(prefix);
@@ -194,18 +205,29 @@ export class Range<T> implements Iterable<T> {
     return { items, next: until || null };
   }
 
-  /** A client can send any cursor, so the span never grows. */
+  /** Returns the part of the span between two cursors. A client can send any cursor, so the span must never grow. */
   private between(previous: string | null | undefined, until: string | null | undefined): Span {
     const { prefix, start, end } = this.span;
     const isDescending = this.flags & DESCENDING;
-    const border = (position: string | null | undefined) =>
-      position && (isDescending ? storedKey(prefix, position) : after(storedKey(prefix, position)));
+    // A cursor is the key of a page's last item, so the border lies just behind that key.
+    const border = (position: string | null | undefined) => {
+      if (!position) return undefined;
+      const key = storedKey(prefix, position);
+      return isDescending ? key : after(key);
+    };
     const lower = border(isDescending ? until : previous);
     const upper = border(isDescending ? previous : until);
-    return { prefix, start: lower && lower > start ? lower : start, end: upper && upper < end ? upper : end };
+    return {
+      prefix,
+      start: lower && lower > start ? lower : start,
+      end: upper && upper < end ? upper : end,
+    };
   }
 
-  /** A loop that changes the field of an index moves the row, and must not meet it again. */
+  /**
+   * Returns a set for the rows that a loop has met, if it could meet one twice. A loop over an index may change a row's
+   * field, and so move the row ahead of itself.
+   */
   private metRows(): Set<Bytes> | undefined {
     return this.rowOf && this.span.keyEnd === undefined ? new Set() : undefined;
   }
@@ -215,6 +237,7 @@ export class Range<T> implements Iterable<T> {
     return met && !isNew(met, row[0]) ? SKIPPED : this.decode(row[0], row[1]);
   }
 
+  /** Returns a `decode` that also applies `convert` to each item that is not skipped. */
   private followedBy<U>(convert: (item: T) => U | typeof SKIPPED): Range<U>["decode"] {
     return (key, value) => {
       const item = this.decode(key, value);
@@ -234,7 +257,8 @@ function storedKey(prefix: Bytes, position: string): Bytes {
 
 /** Adds a key, and returns false if the set has it already. */
 function isNew(met: Set<Bytes>, key: Bytes): boolean {
-  return met.size < met.add(key).size;
+  const sizeBefore = met.size;
+  return met.add(key).size > sizeBefore;
 }
 
 function skipsTooMany(prefix: Bytes): RangeError {

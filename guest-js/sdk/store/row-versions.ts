@@ -13,6 +13,7 @@ import { VALUE_BYTES_MAX, valueTooLarge } from "./store.ts";
 type Conversion = (row: never) => unknown;
 
 interface Upgrade {
+  /** The version of the rows after this upgrade. */
   readonly version: number;
   readonly oldType: AnyType;
   readonly oldValues: Values<unknown>;
@@ -39,13 +40,15 @@ export function withVersion(version: number, json: Bytes): Bytes {
 
 /** Reads rows of all the versions that a table has, and writes the newest one. */
 export class RowVersions<V> implements Values<V> {
+  /** The oldest version that the table can still read. */
   oldest = 1;
   /** The version in which rows are written. */
   newest = 1;
   readonly upgrades: Upgrade[] = [];
-  /** The JSON of the newest version. */
+  /** Converts the JSON of the newest version, without the `v2 ` before it. */
   readonly json: Values<V>;
   readonly #table: string;
+  /** The message for an upgrade that uses more than its row. */
   readonly #impurity: string;
 
   constructor(table: string, type: AnyType<V>) {
@@ -54,6 +57,7 @@ export class RowVersions<V> implements Values<V> {
     this.#impurity = `an upgrade of ${table} may use only its row: no time, random numbers or other data`;
   }
 
+  /** Sets the oldest version, for a table whose earlier upgrades were removed from the code. */
   beginAt(version: number): void {
     if (this.upgrades.length > 0) throw new TypeError(`call version before the upgrades of ${this.#table}`);
     this.#advanceTo(version);
@@ -89,17 +93,19 @@ export class RowVersions<V> implements Values<V> {
     for (const [at, upgrade] of this.upgrades.entries()) {
       if (upgrade.version <= version) continue;
       json = this.#convert(json, upgrade.oldValues, upgrade.forward, this.#valuesAfter(at));
-      // The row must fit into the store.
+      // Called only for its check that the row still fits into the store.
       withVersion(upgrade.version, json);
     }
     return json;
   }
 
-  /** Decodes a row with the old type of its next upgrade, if it needs one, and encodes it again. */
+  /** Decodes a row in its own version, and encodes it again. Returns `undefined` for a row of the newest version. */
   rewriteOld(stored: Bytes): Bytes | undefined {
     const version = this.#knownVersionOf(stored);
     const values = this.upgrades.find((upgrade) => upgrade.version > version)?.oldValues;
-    return values && withVersion(version, values.encode(values.decode(withoutVersion(stored))));
+    if (!values) return undefined;
+    const row = values.decode(withoutVersion(stored));
+    return withVersion(version, values.encode(row));
   }
 
   /** Returns true if there are upgrades after the state version `target`, and each has a way back. */
@@ -108,12 +114,13 @@ export class RowVersions<V> implements Values<V> {
     return this.oldest <= target && later.length > 0 && later.every(({ back }) => back);
   }
 
-  /** Returns a row as the state version `target` stores it, unless the row has no later version. */
+  /** Undoes the upgrades of a row after the state version `target`. Returns `undefined` if it has had none. */
   undone(stored: Bytes, target: number): Bytes | undefined {
     const version = this.#knownVersionOf(stored);
     if (version <= target) return undefined;
     let json = withoutVersion(stored);
     for (const [at, upgrade] of [...this.upgrades.entries()].reverse()) {
+      // The row has not had this upgrade yet.
       if (upgrade.version > version) continue;
       if (upgrade.version <= target) return withVersion(upgrade.version, json);
       json = this.#convert(json, this.#valuesAfter(at), upgrade.back as Conversion, upgrade.oldValues);
@@ -121,6 +128,7 @@ export class RowVersions<V> implements Values<V> {
     return withVersion(this.oldest, json);
   }
 
+  /** Returns the type that the upgrade with this index produces: the old type of the next one, or the table's type. */
   #valuesAfter(upgrade: number): Values<unknown> {
     return this.upgrades[upgrade + 1]?.oldValues ?? this.json;
   }

@@ -1,4 +1,7 @@
 // Functions that run at the times of a cron expression (docs/internals/module-abi.md, "Schedules").
+//
+// A schedule stores no data. It is a timer for its next time, which sets the following timer when it fires. The key
+// of the timer has the name and the time, and its payload is the expression.
 
 import { type Context, type Ignored, synchronous } from "../context.ts";
 import { declare, registry } from "../registry.ts";
@@ -24,6 +27,7 @@ export interface Schedule {
  * `due` is the planned time. After an outage, the handler runs once for all missed times, with the first of them.
  */
 export function schedule(name: string, expression: string, handler: Schedule["handler"]): void {
+  // Throws for an invalid name.
   prefixOf(name);
   if (typeof expression !== "string" || typeof handler !== "function") {
     throw new TypeError(`the schedule ${name} needs a cron expression and a function`);
@@ -48,12 +52,12 @@ function setNext({ name, expression, cron }: Schedule): void {
 /** Returns false for a timer of another kind. Drops the timer of a schedule that has changed or ended. */
 export function fireSchedule(cx: Context, { due, key, payload }: FiredTimer): boolean {
   if (!key.startsWith(PREFIX)) return false;
-  const found = registry.schedules.find(({ name }) => key === `${PREFIX}${name} ${due / MINUTE_MICROS}`);
-  if (found && host.toUtf8(found.expression) === payload) {
-    setNext(found);
-    // Another version of the module may have had other rules for the time zone.
-    const minute = due / MINUTE_MICROS;
-    if (nextMinute(found.cron, minute - 1) === minute) synchronous(found.handler(cx, due / 1000));
-  }
+  const minute = due / MINUTE_MICROS;
+  const found = registry.schedules.find(({ name }) => key === `${PREFIX}${name} ${minute}`);
+  if (!found || host.toUtf8(found.expression) !== payload) return true;
+  setNext(found);
+  // The version of the module that set the timer may have had different rules for the time zone.
+  const isDue = nextMinute(found.cron, minute - 1) === minute;
+  if (isDue) synchronous(found.handler(cx, due / 1000));
   return true;
 }

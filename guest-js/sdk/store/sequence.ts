@@ -1,4 +1,4 @@
-// Unique numbers.
+// A sequence: a stored counter that gives out unique ids.
 
 import type { Context, ReadContext } from "../context.ts";
 import { Refusal } from "../errors.ts";
@@ -18,6 +18,7 @@ import { put } from "./store.ts";
 export class Sequence<N extends number | bigint> {
   readonly type: KeyType<N>;
   private readonly item: Item<N>;
+  // `next` is called often, so it reads and writes the item's entry directly, with these two.
   private readonly key: Bytes;
   private readonly values: Values<N>;
   private readonly zero: N;
@@ -38,6 +39,7 @@ export class Sequence<N extends number | bigint> {
     let json: Bytes | undefined;
     do {
       next++;
+      // The encoding fails once the number is beyond the range of its type.
       json = host.toJsonAs(this.type.shape, next, "");
       if (json === undefined)
         throw new Refusal(Refusal.SEQUENCE_EXHAUSTED, "every number of the sequence was given");

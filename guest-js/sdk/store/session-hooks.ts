@@ -31,7 +31,9 @@ export function begin(cx: Context, session: Bytes, capabilities: CapabilityList)
 }
 
 export function end(cx: Context, session: Bytes, isClosedByClient: boolean): void {
-  const unfinished = registry.collections.filter((it) => it.end?.(cx, session, isClosedByClient) === false);
+  const unfinished = registry.collections.filter(
+    (collection) => collection.end?.(cx, session, isClosedByClient) === false,
+  );
   // An operation has limits, so another one removes the rest.
   if (unfinished.length > 0) endLater(session, isClosedByClient);
 }

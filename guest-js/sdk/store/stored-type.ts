@@ -1,9 +1,13 @@
 // Describes a type for the check before a deployment (docs/internals/module-abi.md, "Stored types").
+//
+// The host compares the stored types of two modules, to find data that the new one would lose or reinterpret. Both
+// libraries describe them in the same small language, `StoredType`. This file translates a JSON Schema to it.
 
 import { Definitions, type JsonSchema } from "../types/definitions.ts";
 import { timestamp } from "../types/numbers.ts";
 import type { AnyType } from "../types/type.ts";
 
+/** A field or variant. Its first name is the current one, and the others are aliases. */
 type Member = [names: string[], type: StoredType];
 
 export type StoredType =
@@ -16,20 +20,24 @@ export type StoredType =
   | { variants: Member[] }
   | { union: StoredType[] };
 
+/** The function that returns the schema of a named type. It also serves as the identity of that type. */
 type Source = (definitions: Definitions) => JsonSchema;
 
-/** Deeper parts, and further named ones, are described as `any`. */
+// Parts that are nested deeper, and named types beyond this count, are described as `any`.
 const DEPTH_MAX = 30;
 const NAMED_MAX = 5000;
 
-/** Puts each named type in its place. A type inside itself becomes any JSON. */
+/** Inlines each named type instead of referring to it. A type inside itself becomes any JSON. */
 class Inlining extends Definitions {
+  /** The named types around the current one. */
   private readonly outer: Source[] = [];
   private count = 0;
 
   override refer(_name: string, schema: Source): JsonSchema {
     if (schema === TIMESTAMP) return { type: "timestamp" };
-    if (this.outer.includes(schema) || ++this.count > NAMED_MAX) return {};
+    if (this.outer.includes(schema)) return {};
+    this.count++;
+    if (this.count > NAMED_MAX) return {};
     this.outer.push(schema);
     const inlined = schema(this);
     this.outer.pop();
@@ -37,8 +45,14 @@ class Inlining extends Definitions {
   }
 }
 
-/** A module may give the name "Timestamp" to a type of its own, so only the function identifies ours. */
-const TIMESTAMP = timestamp.schema({ refer: (_: string, schema: Source) => ({ schema }) } as never).schema;
+/** Returns the `Source` of a named type, which the type reveals only by passing it to `refer`. */
+function sourceOf(named: AnyType): unknown {
+  const recorder = { refer: (_name: string, source: Source) => ({ source }) };
+  return named.schema(recorder as never).source;
+}
+
+/** A module may give the name "Timestamp" to a type of its own, so only the function identifies the library's. */
+const TIMESTAMP = sourceOf(timestamp);
 
 export function storedType(type: AnyType): StoredType {
   return convert(type.schema(new Inlining("received")), 0);
@@ -50,26 +64,17 @@ function convert(schema: JsonSchema, depth: number): StoredType {
   if (Array.isArray(schema.anyOf)) return { union: schema.anyOf.map(inner) };
   if (Array.isArray(schema.type)) return { union: schema.type.map((type) => inner({ ...schema, type })) };
   switch (schema.type) {
-    case "object": {
-      if (!schema.properties) return { map: ["string", inner(schema.additionalProperties)] };
-      const fields = Object.entries(schema.properties as Record<string, JsonSchema>);
-      const names = (name: string, field: JsonSchema) => [name, ...((field["x-aliases"] ?? []) as string[])];
-      // A field is absent only if its type has both `undefined` and `null`.
-      const type = (name: string, field: JsonSchema) =>
-        (schema.required as string[]).includes(name) ? inner(field) : { optional: inner(field) };
-      return { fields: fields.map(([name, field]) => [names(name, field), type(name, field)]) };
-    }
+    case "object":
+      if (schema.properties) return { fields: convertFields(schema, depth + 1) };
+      return { map: ["string", inner(schema.additionalProperties)] };
     case "array":
       return Array.isArray(schema.prefixItems)
         ? { tuple: schema.prefixItems.map(inner) }
         : { list: inner(schema.items) };
-    case "string": {
-      const literals = ("const" in schema ? [schema.const] : schema.enum) as string[] | undefined;
-      if (literals) return { variants: literals.map((literal) => [[literal], "null"]) };
-      if (schema.format === "uuid") return "uuid";
-      return schema.contentEncoding ? "bytes" : "string";
-    }
+    case "string":
+      return convertString(schema);
     case "integer":
+      // "uint64" becomes "u64", and "int8" becomes "i8".
       return (schema.format as string).replace("uint", "u").replace("int", "i");
     case "number":
       return "f64";
@@ -80,13 +85,37 @@ function convert(schema: JsonSchema, depth: number): StoredType {
   }
 }
 
-/** Returns the types of the fields of a key, without those that have no bytes. */
+function convertFields(object: JsonSchema, depth: number): Member[] {
+  const properties = object.properties as Record<string, JsonSchema>;
+  const required = object.required as string[];
+  return Object.entries(properties).map(([name, field]) => {
+    const aliases = (field["x-aliases"] ?? []) as string[];
+    const type = convert(field, depth);
+    // A stored field can be absent only if its type has both `undefined` and `null`.
+    return [[name, ...aliases], required.includes(name) ? type : { optional: type }];
+  });
+}
+
+function convertString(schema: JsonSchema): StoredType {
+  const literals = ("const" in schema ? [schema.const] : schema.enum) as string[] | undefined;
+  // A literal is a variant without content, as in an enum of Rust.
+  if (literals) return { variants: literals.map((literal) => [[literal], "null"]) };
+  if (schema.format === "uuid") return "uuid";
+  return schema.contentEncoding ? "bytes" : "string";
+}
+
+/** Returns the types of the parts of a key, with nested tuples flattened. */
 export function keyFields(type: AnyType): string[] {
-  const fieldsOf = (schema: JsonSchema): string[] => {
-    if (Array.isArray(schema.prefixItems)) return schema.prefixItems.flatMap(fieldsOf);
-    // A date is a string in a value, but not in a key.
-    const stored = schema.format === "date" ? "date" : convert(schema, 0);
-    return stored === "null" ? [] : [typeof stored === "string" ? stored : "string"];
-  };
-  return fieldsOf(type.schema(new Inlining("received")));
+  return keyFieldsOf(type.schema(new Inlining("received")));
+}
+
+function keyFieldsOf(schema: JsonSchema): string[] {
+  if (Array.isArray(schema.prefixItems)) return schema.prefixItems.flatMap(keyFieldsOf);
+  // A date is a string in a value, but not in a key.
+  if (schema.format === "date") return ["date"];
+  const stored = convert(schema, 0);
+  // `null` has no bytes in a key.
+  if (stored === "null") return [];
+  // An enum is encoded like a string.
+  return [typeof stored === "string" ? stored : "string"];
 }

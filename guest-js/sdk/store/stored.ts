@@ -1,4 +1,8 @@
-// Tells a deployment what the module stores, and how it reads that (docs/internals/module-abi.md, "Stored types").
+// Answers the questions with which the host checks that a deployment loses no data (docs/internals/module-abi.md,
+// "Stored types").
+//
+// The host asks both modules for their collections and types (`describeTypes`). It lets them decode and encode stored
+// values, and compares the results (`rewriteValues`). To name a row in a message, it asks for its key (`showKey`).
 
 import { percentEncoded } from "../bytes.ts";
 import { refusalOf } from "../errors.ts";
@@ -22,6 +26,7 @@ export interface Stored {
   versions?: RowVersions<unknown>;
 }
 
+/** In the response of `rewriteValues`, this length marks a value that the module cannot read. */
 const UNREADABLE = "\xff\xff\xff\xff";
 
 /** A collection that a migration declares belongs to another version, and is not listed. */
@@ -56,18 +61,29 @@ export function describeTypes(upgradesFrom: number, dropped: readonly string[] =
   return host.toUtf8(JSON.stringify(description));
 }
 
-/** Decodes each value, and encodes it again. Without the upgrades, each row keeps its version. */
+/**
+ * Decodes each value, and encodes it again. Without the upgrades, each row keeps its version.
+ *
+ * `position` is that of the collection in `describeTypes`. In the input and in the response, each value follows its
+ * length in four bytes.
+ */
 export function rewriteValues(position: number, input: Bytes, options: { runsUpgrades: boolean }): Bytes {
   const { name, value: type, versions } = registry.stored[position] as Stored;
   const values = versions ?? (type && valuesOf(name, type));
+  const rewrite = (value: Bytes): Bytes => {
+    const inOldVersion = options.runsUpgrades ? undefined : versions?.rewriteOld(value);
+    if (inOldVersion !== undefined) return inOldVersion;
+    // Sets and indexes have no values.
+    return values ? values.encode(values.decode(value)) : "";
+  };
   const response = [];
-  for (let at = 0; at < input.length; ) {
-    const end = at + 4 + Number(host.fromLittleEndian(input, at, 4));
-    const value = input.slice(at + 4, end);
-    at = end;
+  let at = 0;
+  while (at < input.length) {
+    const length = Number(host.fromLittleEndian(input, at, 4));
+    const value = input.slice(at + 4, at + 4 + length);
+    at += 4 + length;
     try {
-      const old = options.runsUpgrades ? undefined : versions?.rewriteOld(value);
-      const bytes = old ?? (values ? values.encode(values.decode(value)) : "");
+      const bytes = rewrite(value);
       response.push(host.toLittleEndian(bytes.length, 4), bytes);
     } catch {
       response.push(UNREADABLE);
@@ -76,6 +92,7 @@ export function rewriteValues(position: number, input: Bytes, options: { runsUpg
   return response.join("");
 }
 
+/** Returns the types of a key, a zero byte, and the key as a message shows it. Returns no bytes if it is unreadable. */
 export function showKey(position: number, key: Bytes): Bytes {
   const { name, key: type } = registry.stored[position] as Stored;
   const keys = keysOf(name, type);
@@ -95,8 +112,11 @@ export function keyText(keys: Keys<unknown>, stored: Bytes): string {
 
 /** As `keyText`, for an entry of any collection. */
 export function rowText(name: string, stored: Bytes): string {
-  const found = registry.stored.find((it) => it.name === name && it.kind !== "timers" && it.kind !== "index");
-  const rows = `${name}\0${String.fromCharCode(...(found?.rows ?? []))}`;
-  if (!found || !stored.startsWith(rows)) return percentEncoded(stored.slice(name.length + 1));
-  return keyText(keysOf(name, found.key), `${name}\0${stored.slice(rows.length)}`);
+  const found = registry.stored.find(
+    (other) => other.name === name && other.kind !== "timers" && other.kind !== "index",
+  );
+  const rowsPrefix = `${name}\0${String.fromCharCode(...(found?.rows ?? []))}`;
+  if (!found || !stored.startsWith(rowsPrefix)) return percentEncoded(stored.slice(name.length + 1));
+  const keys = keysOf(name, found.key);
+  return keyText(keys, keys.prefix + stored.slice(rowsPrefix.length));
 }

@@ -1,9 +1,14 @@
 // Converts the rows of a table and fills its staged indexes, while commands run (docs/internals/module-abi.md,
 // "Background work").
 //
-// Each activation begins this work anew, and a timer does it in steps. It goes through a list of stages. A stage
-// visits the keys that existed when it began, because commands write all later ones as they should be. Only the
-// end of the last stage marks the work as done.
+// Each activation restarts this work, and a timer does it in steps. It goes through these stages, in order:
+//
+// 1. For each index to fill: remove its stale entries, and then its stale notes on duplicates.
+// 2. Count the rows, so that operators can see the progress.
+// 3. Upgrade each row, and add its entries to those indexes.
+//
+// A stage visits only the keys that existed when it began, because commands write all later ones correctly. Only the
+// end of the last stage marks the work as done, in the table's record (table-record.ts).
 
 import { Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -25,7 +30,7 @@ import {
 } from "./table-record.ts";
 import type { TableRepair } from "./table-repair.ts";
 
-/** The leader decides how long commands have for themselves between two steps. */
+/** The least time between two steps. The leader waits longer while clients send commands. */
 const PAUSE_MICROS = 1000;
 /** Counting a row costs this many bytes of the budget. */
 const COUNTED_ROW_BYTES = 8;
@@ -37,6 +42,7 @@ interface Stage {
   visit(key: Bytes, value: Bytes): void;
 }
 
+/** The point at which the next step continues. */
 interface Position {
   stage: number;
   /** The keys that the stage has not visited are in `[next, end)`. Both are empty before it begins. */
@@ -81,13 +87,9 @@ export class TableBackground<K, V> {
 
   /** Records what is left to do after an activation. Returns false if there is nothing. */
   begin(previous: PreviousIndexes): boolean {
-    const { name, prefix } = this.#keys;
+    const { name } = this.#keys;
     const { newest } = this.#versions;
-    let oldest = newest;
-    if (newest > 1 && lastKey(prefix) !== undefined) {
-      const recorded = readRecord(name)?.oldest ?? 1;
-      oldest = Math.min(Math.max(recorded, this.#versions.oldest), newest);
-    }
+    const oldest = this.#oldestStoredVersion();
     const unfilled = this.#table.indexes.filter((index) => index.isStaged && !previous.kept(name, index));
     const record = { oldest, newest, filling: unfilled.map((index) => index.name), done: 0, total: 0 };
     writeRecord(name, record);
@@ -95,7 +97,16 @@ export class TableBackground<K, V> {
     return hasWork(record);
   }
 
-  /** Runs a step. Returns true if it has ended the work. */
+  /** Returns the oldest version that a stored row may have. */
+  #oldestStoredVersion(): number {
+    const { name, prefix } = this.#keys;
+    const { oldest, newest } = this.#versions;
+    if (newest === 1 || lastKey(prefix) === undefined) return newest;
+    const recorded = readRecord(name)?.oldest ?? 1;
+    return Math.min(Math.max(recorded, oldest), newest);
+  }
+
+  /** Runs a step. Returns true if it has finished the work. */
   step(payload: Bytes): boolean {
     const { name } = this.#keys;
     const record = readRecord(name);
@@ -103,7 +114,8 @@ export class TableBackground<K, V> {
     if (!record || !hasWork(record)) return false;
     const budget = new Budget(BACKGROUND_BYTES);
     const step: Step = { budget, position: decodePosition(payload), rowsLeft: this.rowsPerStep };
-    for (const stage of this.#stages(record, budget).slice(step.position.stage)) {
+    const stagesLeft = this.#stages(record, budget).slice(step.position.stage);
+    for (const stage of stagesLeft) {
       if (!runStage(stage, step)) {
         writeRecord(name, record);
         this.#continueLater(step.position);
@@ -132,7 +144,9 @@ export class TableBackground<K, V> {
       record.done++;
       this.#updateRow(key, value, record, filling);
     };
-    return [...cleanups, { prefix, counts: true, visit: () => record.total++ }, { prefix, visit: updateRow }];
+    const counting: Stage = { prefix, counts: true, visit: () => record.total++ };
+    const updating: Stage = { prefix, visit: updateRow };
+    return [...cleanups, counting, updating];
   }
 
   /** An exception keeps the work at this row, and the cluster repeats the step until someone corrects the cause. */
@@ -154,9 +168,8 @@ export class TableBackground<K, V> {
     }
   }
 
-  #continueLater({ stage, next, end }: Position): void {
-    const payload = host.toLittleEndian(stage, 4) + host.toLittleEndian(next.length, 4) + next + end;
-    setTimer(this.timerKey, host.time() + PAUSE_MICROS, payload);
+  #continueLater(position: Position): void {
+    setTimer(this.timerKey, host.time() + PAUSE_MICROS, encodePosition(position));
   }
 
   /** Returns a report for operators, if work is left or a staged index has duplicates. */
@@ -167,14 +180,16 @@ export class TableBackground<K, V> {
     );
     const record = readRecord(this.#keys.name);
     const work = record && hasWork(record) ? record : null;
-    return work || duplicates.length > 0 ? { table: this.#keys.name, work, duplicates } : undefined;
+    if (!work && duplicates.length === 0) return undefined;
+    return { table: this.#keys.name, work, duplicates };
   }
 }
 
-/** Returns false if the step ends before the stage. */
+/** Returns true if the stage is finished, and false if the step has run out of budget first. */
 function runStage(stage: Stage, step: Step): boolean {
   const { position, budget } = step;
-  if (position.end === "") {
+  const hasBegun = position.end !== "";
+  if (!hasBegun) {
     const last = lastKey(stage.prefix);
     if (last === undefined) return true;
     position.next = stage.prefix;
@@ -200,10 +215,16 @@ function runStage(stage: Stage, step: Step): boolean {
   return true;
 }
 
+/** The payload has the stage and the length of `next`, in four bytes each, and then `next` and `end`. */
+function encodePosition({ stage, next, end }: Position): Bytes {
+  return host.toLittleEndian(stage, 4) + host.toLittleEndian(next.length, 4) + next + end;
+}
+
 function decodePosition(payload: Bytes): Position {
-  const end = 8 + Number(host.fromLittleEndian(payload, 4, 4));
   const stage = Number(host.fromLittleEndian(payload, 0, 4));
-  return { stage, next: payload.slice(8, end), end: payload.slice(end) };
+  const nextLength = Number(host.fromLittleEndian(payload, 4, 4));
+  const keys = payload.slice(8);
+  return { stage, next: keys.slice(0, nextLength), end: keys.slice(nextLength) };
 }
 
 function lastKey(prefix: Bytes): Bytes | undefined {

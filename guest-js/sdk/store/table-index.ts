@@ -1,4 +1,5 @@
-// An index of a table. Its stored keys consist of a field and the key of a row, and have no values.
+// An index of a table. The author's function computes a *field* from each row. The index has an *entry* for the row:
+// a stored key that consists of the index's name, the field and the row's key. Entries have no values.
 
 import { type ReadContext, synchronous } from "../context.ts";
 import { malformedState, Refusal } from "../errors.ts";
@@ -18,10 +19,12 @@ export class StoredIndex<F, K, V> {
   readonly name: string;
   readonly prefix: Bytes;
   readonly isUnique: boolean;
+  /** A staged index is filled in the background, and cannot be read yet (table-background.ts). */
   readonly isStaged: boolean;
   readonly fields: Keys<F>;
   private readonly shape: Shape;
   private readonly field: (row: V) => F | null | undefined;
+  /** The message for a function that uses more than its row. */
   private readonly impurity: string;
   private readonly rowKeys: Keys<K>;
 
@@ -60,7 +63,7 @@ export class StoredIndex<F, K, V> {
       : this.rowKeys.prefix + entry.slice(reader.at);
   }
 
-  /** Returns the key of the note on duplicates, if the index is unique, but accepts them for now. */
+  /** Returns the key of the note on duplicates (duplicates.ts), if this is a staged unique index. */
   noteKeyOf(entry: Bytes, rowKey: Bytes): Bytes | undefined {
     return this.isUnique && this.isStaged ? noteKey(this.fieldOf(entry, rowKey)) : undefined;
   }
@@ -72,6 +75,7 @@ export class StoredIndex<F, K, V> {
 
   /** Throws if the index refuses duplicates, and another row has the same field. */
   checkUnique(entry: Bytes, rowKey: Bytes): void {
+    // A staged index notes a duplicate instead, unless the field is too long for a note.
     if (!this.isUnique || this.noteKeyOf(entry, rowKey) !== undefined) return;
     const found = firstKey(this.fieldOf(entry, rowKey));
     if (found !== undefined && found !== entry) {
@@ -125,6 +129,7 @@ export class Index<F, K, V> {
   }
 
   private rowKeyOf(entry: Bytes, { keyEnd }: Span): Bytes {
+    // With the bound `eq`, the length of the field is known, so it need not be decoded.
     if (keyEnd !== undefined) return this.rowKeys.prefix + entry.slice(keyEnd);
     return this.stored.rowKeyOf(entry) ?? this.stale();
   }

@@ -1,4 +1,5 @@
-// The record of a table whose rows have versions, or whose staged indexes are being filled.
+// The stored record of a table's background work (table-background.ts). Only a table whose rows have versions, or whose
+// staged indexes are being filled, has one. It tells the next deployment whether that work is finished.
 
 import { Refusal } from "../errors.ts";
 import { type Bytes, host } from "../runtime.ts";
@@ -7,10 +8,11 @@ import { put, remove } from "./store.ts";
 /** The name of a table follows this prefix in the key of its record. */
 export const RECORDS: Bytes = "quorate.tables\0";
 
-/** Each activation writes this record anew. Reads of rows never depend on it. */
+/** Each activation rewrites this record. Reads of rows never depend on it. */
 export interface TableRecord {
   /** No row has an earlier version than this one. */
   oldest: number;
+  /** The version in which rows are written. */
   newest: number;
   /** The staged indexes that may still lack entries. */
   filling: string[];
@@ -25,7 +27,7 @@ export function readRecord(table: string): TableRecord | undefined {
   return stored === undefined ? undefined : (JSON.parse(stored) as TableRecord);
 }
 
-/** Stores the record, unless it has nothing to say. */
+/** Stores the record. Deletes it instead if the table has neither upgrades nor an index to fill. */
 export function writeRecord(table: string, record: TableRecord): void {
   if (record.newest === 1 && record.filling.length === 0) deleteRecord(table);
   else put(RECORDS + table, JSON.stringify(record));

@@ -1,5 +1,10 @@
-// Makes the indexes of a table match its rows, when the module replaces another version. Staged indexes are left to
-// `table-background.ts`.
+// Makes the indexes of a table match its rows, when the module replaces another version. That version may have lacked
+// an index, or computed its field differently.
+//
+// A *repair* first removes the *stale* entries, which match no row, and then adds the missing ones. It usually runs in
+// the preparation, while commands wait. A large table whose indexes look right is repaired afterwards, by a timer.
+//
+// All this concerns the *readable* indexes. The others are staged, and left to table-background.ts.
 
 import type { Context } from "../context.ts";
 import { malformedState, Refusal, refusalOf } from "../errors.ts";
@@ -27,9 +32,12 @@ import { readRecord } from "./table-record.ts";
 const SMALL_TABLE_BYTES = 1 << 20;
 /** The sample from each end of a large table, and of each index: at most 128 entries. */
 const SAMPLE_BYTES = 32 << 10;
-/** The least time that commands have for themselves between two timers that compare a large table. */
+/** The least time between two steps of the timer that repairs a large table. */
 const PAUSE_MICROS = 10_000;
 
+type IndexEntry<K, V> = [index: StoredIndex<unknown, K, V>, entry: Bytes];
+
+/** The `Collection` of a table, so it also receives the checks and timers for the background work. */
 export class TableRepair<K, V> implements Collection {
   readonly name: string;
   readonly indexes: StoredIndex<unknown, K, V>[];
@@ -82,9 +90,9 @@ export class TableRepair<K, V> implements Collection {
     const unfinished = readRecord(this.name)?.filling ?? [];
     const filling = this.indexes.filter(({ name, isStaged }) => isStaged && unfinished.includes(name));
     const complete = this.indexes.filter((index) => !filling.includes(index));
-    const kept = complete.filter(
-      ({ isStaged, isUnique, prefix }) => !(isStaged && isUnique && hasNotes(prefix)),
-    );
+    const hasDuplicates = (index: StoredIndex<unknown, K, V>) =>
+      index.isStaged && index.isUnique && hasNotes(index.prefix);
+    const kept = complete.filter((index) => !hasDuplicates(index));
     return { kept, filling };
   }
 
@@ -105,8 +113,8 @@ export class TableRepair<K, V> implements Collection {
   }
 
   /**
-   * Only a changed function can make an index wrong that the previous version has kept, and only a comparison
-   * of all rows can tell. Commands must not wait for that at each deployment. So for a large table with
+   * If the previous version has kept an index up to date, it is wrong only if its function has changed. Only a
+   * comparison of all rows can tell, and commands must not wait for that at each deployment. So for a large table with
    * matching samples, a timer compares the rows afterwards.
    */
   prepare(previous: PreviousIndexes, from: Bytes, budget: Budget): Bytes | undefined {
@@ -118,7 +126,7 @@ export class TableRepair<K, V> implements Collection {
     return this.run(from, budget);
   }
 
-  /** Throws at once if the staging of an index has shown that it cannot be read yet. */
+  /** Throws if a formerly staged index is not ready: it has duplicates, or it is large and incomplete. */
   private checkStaging(previous: PreviousIndexes): void {
     for (const index of this.readableIndexes()) {
       const rows = this.duplicateRows(index)[0];
@@ -133,14 +141,15 @@ export class TableRepair<K, V> implements Collection {
   duplicateRows(index: StoredIndex<unknown, K, V>): string[][] {
     if (!index.isUnique) return [];
     const budget = new Budget(BACKGROUND_BYTES);
-    return firstDuplicates(index.prefix)
-      .filter((pair) => pair.every((entry) => !this.isStale(index, entry, budget)))
-      .map((pair) => pair.map((entry) => keyText(this.keys, index.rowKeyOf(entry) as Bytes)));
+    const isCurrent = (entry: Bytes) => !this.isStale(index, entry, budget);
+    const rowText = (entry: Bytes) => keyText(this.keys, index.rowKeyOf(entry) as Bytes);
+    const duplicates = firstDuplicates(index.prefix).filter((entries) => entries.every(isCurrent));
+    return duplicates.map((entries) => entries.map(rowText));
   }
 
   activate(previous: PreviousIndexes): void {
     for (const index of this.readableIndexes()) if (index.isUnique) deleteNotes(index.prefix);
-    // The comparison follows the background work.
+    // If there is background work, `timer` starts the comparison when that work ends.
     const hasBackgroundWork = this.background.begin(previous);
     if (!hasBackgroundWork && this.wasKept(previous) && this.isLarge()) this.compareLater("");
   }
@@ -155,8 +164,9 @@ export class TableRepair<K, V> implements Collection {
       if (key === this.timerKey) {
         const next = this.run(payload, new Budget(BACKGROUND_BYTES));
         if (next !== undefined) this.compareLater(next);
-      } else if (this.background.step(payload) && this.isLarge()) {
-        this.compareLater("");
+      } else {
+        const hasFinished = this.background.step(payload);
+        if (hasFinished && this.isLarge()) this.compareLater("");
       }
     });
     if (!refusal) return true;
@@ -168,6 +178,7 @@ export class TableRepair<K, V> implements Collection {
   run(from: Bytes, budget: Budget): Bytes | undefined {
     const indexes = this.readableIndexes();
     if (indexes.length === 0) return undefined;
+    // `from` is in one of the indexes, or in the rows, which come last. At the start, it is in neither.
     const first = this.prefixes().findIndex((prefix) => from.startsWith(prefix));
     // Stale entries go first, because they would make a field look taken.
     for (const index of indexes.slice(Math.max(first, 0))) {
@@ -192,6 +203,7 @@ export class TableRepair<K, V> implements Collection {
     if (this.isStale(index, entry, budget)) remove(entry);
   }
 
+  /** Adds an entry for the row with this key, unless the index has it already. */
   fill(index: StoredIndex<unknown, K, V>, entry: Bytes, key: Bytes): void {
     const refusal = refusalOf(() => index.checkUnique(checkKey(entry), key));
     if (refusal) throw cannotFill(index.name, refusal.code, keyText(this.keys, key));
@@ -209,6 +221,7 @@ export class TableRepair<K, V> implements Collection {
     return this.readableIndexes().every((index) => previous.kept(this.name, index));
   }
 
+  /** A table without readable indexes has nothing to compare, and counts as small. */
   private isLarge(): boolean {
     if (this.readableIndexes().length === 0) return false;
     const budget = new Budget(SMALL_TABLE_BYTES);
@@ -223,8 +236,10 @@ export class TableRepair<K, V> implements Collection {
         const next = cursor(prefix, past(prefix), flags);
         const budget = new Budget(SAMPLE_BYTES);
         for (let entry = next(); entry && !budget.isSpent; entry = next()) {
-          budget.spend(entry[0].length + entry[1].length);
-          if (this.wrongIndex(entry[0], entry[1], budget)) return false;
+          const key = entry[0];
+          const value = entry[1];
+          budget.spend(key.length + value.length);
+          if (this.wrongIndex(key, value, budget)) return false;
         }
       }
     }
@@ -242,25 +257,31 @@ export class TableRepair<K, V> implements Collection {
   /** Returns the index that lacks an entry for this stored row, or in which this entry is stale. */
   private wrongIndex(key: Bytes, value: Bytes, budget: Budget) {
     const index = this.indexOf(key);
-    if (index) return !index.isStaged && this.isStale(index, key, budget) ? index : undefined;
+    if (index) {
+      const isWrong = !index.isStaged && this.isStale(index, key, budget);
+      return isWrong ? index : undefined;
+    }
     if (this.indexes.length === 0) return undefined;
-    return this.entriesOf(key, value).find(
+    const missing = this.entriesOf(key, value).find(
       ([, entry]) => entry.length > KEY_BYTES_MAX || !host.has(entry),
-    )?.[0];
+    );
+    return missing?.[0];
   }
 
   /**
    * Returns the entries that the readable indexes must have for a stored row. A row that cannot be decoded has none,
    * and the check of the data reports it. An error here would prevent a rollback in an emergency.
    */
-  private entriesOf(key: Bytes, value: Bytes): [StoredIndex<unknown, K, V>, Bytes][] {
-    const row = refusalOf(() => this.keys.decode(key)) ? undefined : this.decoded(value);
-    return row === undefined ? [] : this.entriesOfRow(key, row).filter(([index]) => !index.isStaged);
+  private entriesOf(key: Bytes, value: Bytes): IndexEntry<K, V>[] {
+    if (refusalOf(() => this.keys.decode(key))) return [];
+    const row = this.decoded(value);
+    if (row === undefined) return [];
+    return this.entriesOfRow(key, row).filter(([index]) => !index.isStaged);
   }
 
-  /** Returns the entries of a row in all indexes. A function may change the row, so all run, as in a write. */
-  entriesOfRow(key: Bytes, row: V): [StoredIndex<unknown, K, V>, Bytes][] {
-    const entries: [StoredIndex<unknown, K, V>, Bytes][] = [];
+  /** Returns the entries of a row in all indexes. An index's function may change the row, so all run, as in a write. */
+  entriesOfRow(key: Bytes, row: V): IndexEntry<K, V>[] {
+    const entries: IndexEntry<K, V>[] = [];
     for (const index of this.indexes) {
       const entry = index.entryOf(key, row);
       if (entry !== undefined) entries.push([index, entry]);
@@ -271,12 +292,13 @@ export class TableRepair<K, V> implements Collection {
   /** Returns true if no row has this entry. A row that cannot be decoded keeps its entries. */
   private isStale(index: StoredIndex<unknown, K, V>, entry: Bytes, budget: Budget): boolean {
     const key = index.rowKeyOf(entry);
-    const value = key === undefined || key.length > KEY_BYTES_MAX ? undefined : host.get(key);
-    if (key === undefined || value === undefined) return true;
+    if (key === undefined || key.length > KEY_BYTES_MAX) return true;
+    const value = host.get(key);
+    if (value === undefined) return true;
     budget.spend(value.length);
     const row = this.decoded(value);
     if (row === undefined) return false;
-    // A function may change the row, as `sort` does. So they run in the order of a write.
+    // An index's function may change the row, as `sort` does. So the earlier functions run first, as in a write.
     for (const earlier of this.indexes.slice(0, this.indexes.indexOf(index))) earlier.entryOf(key, row);
     return index.entryOf(key, row) !== entry;
   }

@@ -1,4 +1,7 @@
-// A map whose rows can also be found by other fields.
+// A table: a map whose rows can also be found through indexes, and whose row type can change while commands run.
+//
+// This file has the author's interface, and keeps the indexes in step with each write. The work at a deployment is in
+// table-repair.ts and table-background.ts.
 
 import { type Context, type ReadContext, synchronous } from "../context.ts";
 import type { Bytes } from "../runtime.ts";
@@ -40,12 +43,14 @@ const REPLACEABLE = ["insert", "patch", "upgrade", "version", "rowsPerStep"];
 export class Table<K, V> extends StoredMap<K, V> {
   private readonly storedIndexes: StoredIndex<unknown, K, V>[] = [];
   private readonly repair: TableRepair<K, V>;
+  /** The source of keys for `insert`. */
   readonly #ids: Sequence<number | bigint> | "uuid" | undefined;
   readonly #versions: RowVersions<V>;
 
   constructor(name: string, key: KeyType<K>, value: AnyType<V>, ids?: Sequence<number | bigint>) {
     super(name, key, value);
-    this.#ids = ids ?? (key.key === uuid.key ? "uuid" : undefined);
+    const hasUuidKeys = key.key === uuid.key;
+    this.#ids = ids ?? (hasUuidKeys ? "uuid" : undefined);
     this.#versions = new RowVersions(name, value);
     this.repair = new TableRepair(this.storedKeys, this.storedValues, this.#versions, this.storedIndexes);
     declareCollection(this.repair);
@@ -84,8 +89,10 @@ export class Table<K, V> extends StoredMap<K, V> {
     );
     this.storedIndexes.push(stored);
     declareStored({ name, kind: "index", key: type });
-    if (!staged)
-      return Object.assign(this, { [property]: new Index(stored, this.storedKeys, this.storedValues) });
+    if (!staged) {
+      const index = new Index(stored, this.storedKeys, this.storedValues);
+      return Object.assign(this, { [property]: index });
+    }
     return Object.defineProperty(this, property, {
       get() {
         throw new TypeError(`the index ${name} is staged: remove that option to read it`);
@@ -110,13 +117,16 @@ export class Table<K, V> extends StoredMap<K, V> {
     return this.#useVersions();
   }
 
-  /** Takes the place of all upgrades up to `version`, once each cluster has converted its rows. */
+  /** Replaces all upgrades up to `version`, once each cluster has converted its rows. */
   version(version: number): this {
     this.#versions.beginAt(version);
     return this.#useVersions();
   }
 
-  /** Replaces the functions for plain JSON, which could take an old row for a new one. */
+  /**
+   * Switches to rows with versions. The functions for plain JSON could mistake an old row for a new one. They are
+   * replaced inside `storedValues`, because the indexes share that object.
+   */
   #useVersions(): this {
     const { load, encode, decode } = this.#versions;
     declareVersions(this.name, this.#versions);
@@ -137,7 +147,8 @@ export class Table<K, V> extends StoredMap<K, V> {
   override readonly set = (_cx: Context, key: K, value: V): void => {
     const stored = this.storedKeys.encode(key);
     const bytes = this.storedValues.encode(value);
-    // Storing may change a value, such as the order of its keys. Its entries are later found from the stored one.
+    // Storing may change a value, such as the order of its keys. A later write finds the old index entries from the
+    // stored row, so the new entries must come from that form too.
     const row = this.storedIndexes.length > 0 ? this.storedValues.decode(bytes) : undefined;
     this.updateIndexes(0, stored, this.storedValues.load(stored), row);
     put(stored, bytes);
@@ -166,7 +177,7 @@ export class Table<K, V> extends StoredMap<K, V> {
     }
     const key = ids.next(cx) as K;
     if (!this.has(cx, key)) return key;
-    // `set` has used this number, and perhaps many more.
+    // `set` has used this number, and perhaps many more. Continue after the largest key.
     ids.continueAfter(cx, this.keys(cx).descending().first() as number | bigint);
     return ids.next(cx) as K;
   }
@@ -190,8 +201,10 @@ export class Table<K, V> extends StoredMap<K, V> {
   }
 
   /**
-   * Updates the indexes from the position `at` on. The recursion checks all of them before the first write,
-   * because the module may catch an exception and go on.
+   * Updates the indexes from the position `at` on. `oldRow` is undefined for a new row, and `row` for a deleted one.
+   *
+   * Each level of the recursion checks its index on the way down, and writes on the way up. So all checks come before
+   * the first write, which matters because the module may catch an exception and go on.
    */
   private updateIndexes(at: number, key: Bytes, oldRow: V | undefined, row: V | undefined): void {
     const indexes = this.storedIndexes;
@@ -206,6 +219,7 @@ export class Table<K, V> extends StoredMap<K, V> {
     if (old !== undefined && old.length <= KEY_BYTES_MAX) remove(old);
     if (entry !== undefined) put(entry, "");
     if (!index.isStaged) return;
+    // A staged unique index accepts duplicates, but keeps notes on them.
     for (const changed of [old, entry]) {
       const note = changed === undefined ? undefined : index.noteKeyOf(changed, key);
       if (note !== undefined) updateNote(note);
@@ -214,7 +228,7 @@ export class Table<K, V> extends StoredMap<K, V> {
 }
 
 /**
- * Declares a map with indexes. A sequence in the place of the key's type gives the keys for `insert`.
+ * Declares a map with indexes. A sequence instead of the key's type gives the keys for `insert`.
  *
  * ```ts
  * const tools = table("tools", t.uint(), Tool).index("byOwner", t.string(), (tool) => tool.owner);

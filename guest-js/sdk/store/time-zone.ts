@@ -1,4 +1,5 @@
-// The offsets of a time zone. All times are minutes since 1970.
+// Finds the offset from UTC that a time zone has at a given time, for schedules. QuickJS has no time zones, so the
+// rules come from time-zone-table.ts. All times are minutes since 1970, and offsets are minutes east of UTC.
 
 import { TIME_ZONES } from "./time-zone-table.ts";
 
@@ -8,30 +9,36 @@ export const DAY_MINUTES = 1440;
 export interface TimeZone {
   /** The offset of a zone without yearly changes, after its last dated one. */
   offset: number;
-  /** The month, the week, the day of week and the minute in UTC of each change, and the offset before it. */
+  /** The changes that recur every year, after the dated ones. Each takes five numbers, a `YearlyChange`. */
   yearly: number[];
-  /** The time of each change, and the offset before it. */
+  /** The changes that follow no rule, in order. Each takes two numbers: its time, and the offset before it. */
   dated: number[];
 }
 
-/** The time up to the next change of the clocks. */
+/** A time with one offset. `end` is the next change of the clocks. */
 interface Period {
   offset: number;
   end: number;
 }
 
-type YearlyChange = [month: number, week: number, weekday: number, minute: number, offset: number];
+/** The change happens on the `week`th `weekday` of the month, `minute` minutes after that day begins in UTC. */
+type YearlyChange = [month: number, week: number, weekday: number, minute: number, offsetBefore: number];
 
 export function findZone(name: string): TimeZone | undefined {
   for (const line of TIME_ZONES.split("\n")) {
     const [offset, yearly, dated, names] = line.split("|");
-    const numbers = (part = "") => (part === "" ? [] : part.split(" ").map(Number));
+
     if (!names?.split(" ").includes(name)) continue;
     return { offset: Number(offset), yearly: numbers(yearly), dated: numbers(dated) };
   }
   return undefined;
 }
 
+function numbers(list = ""): number[] {
+  return list === "" ? [] : list.split(" ").map(Number);
+}
+
+/** Returns the period that contains `minute`, by finding the first change after it. */
 export function periodOf({ offset, yearly, dated }: TimeZone, minute: number): Period {
   for (let at = 0; at < dated.length; at += 2) {
     const end = dated[at] as number;
@@ -48,16 +55,19 @@ export function periodOf({ offset, yearly, dated }: TimeZone, minute: number): P
   return { offset, end: Number.POSITIVE_INFINITY };
 }
 
-/** Returns true if the clocks have shown the same time before they were put back. */
+/** Returns true if the local time at `minute` occurs for the second time, because the clocks were put back. */
 export function repeatsATime(zone: TimeZone, minute: number): boolean {
-  const earlier = periodOf(zone, minute - DAY_MINUTES);
-  const shift = earlier.offset - periodOf(zone, minute).offset;
-  return shift > 0 && minute - shift < earlier.end;
+  const dayBefore = periodOf(zone, minute - DAY_MINUTES);
+  const putBackBy = dayBefore.offset - periodOf(zone, minute).offset;
+  return putBackBy > 0 && minute < dayBefore.end + putBackBy;
 }
 
-/** Returns the start of the day. The week 5 is the last one of its month. */
+/** Returns the start of a day such as the second Sunday of March. The week 5 means the last such day of the month. */
 function nthWeekday(year: number, month: number, week: number, weekday: number): number {
-  const dayOf = (day: number) => new Date(Date.UTC(year, month - 1, day));
-  const day = 1 + ((weekday - dayOf(1).getUTCDay() + 7) % 7) + 7 * (week - 1);
-  return dayOf(dayOf(day).getUTCMonth() === month - 1 ? day : day - 7).getTime() / 60_000;
+  const dateOf = (day: number) => new Date(Date.UTC(year, month - 1, day));
+  const firstSuchDay = 1 + ((weekday - dateOf(1).getUTCDay() + 7) % 7);
+  let day = firstSuchDay + 7 * (week - 1);
+  const isInNextMonth = dateOf(day).getUTCMonth() !== month - 1;
+  if (isInNextMonth) day -= 7;
+  return dateOf(day).getTime() / 60_000;
 }

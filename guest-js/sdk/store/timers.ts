@@ -1,4 +1,7 @@
-// Timers with typed keys.
+// Timers with typed keys, and the dispatch of each timer that fires.
+//
+// The host keeps the timers, each with a key of bytes and a payload. Here the key is the name of the timers and the
+// encoded key. The payload is empty, or the interval of a repeating timer.
 
 import { percentEncoded } from "../bytes.ts";
 import { type Context, type Ignored, synchronous } from "../context.ts";
@@ -50,8 +53,9 @@ export class Timers<K> {
 
   /** Sets a timer that fires after each `interval` milliseconds. It fires only once for all missed intervals. */
   repeat(_cx: Context, key: K, interval: number): void {
-    const pause = BigInt(micros(interval, "the interval")) || 1n;
-    this.replace(key, BigInt(host.time()) + pause, host.toIntegerKey(pause, 8, false));
+    // An interval of 0 becomes one microsecond.
+    const period = BigInt(micros(interval, "the interval")) || 1n;
+    this.replace(key, BigInt(host.time()) + period, host.toIntegerKey(period, 8, false));
   }
 
   cancel(_cx: Context, key: K): void {
@@ -71,11 +75,10 @@ export class Timers<K> {
       if (payload.length !== 8) throw malformedState(timers.name, "a timer of another kind");
       const interval = BigInt(host.fromIntegerKey(payload, 0, 8, false)) || 1n;
       const missed = BigInt(Math.max(host.time() - due, 0)) / interval;
-      setTimer(
-        timers.keys.prefix + key.slice(keys.prefix.length),
-        BigInt(due) + interval * (missed + 1n),
-        payload,
-      );
+      const nextDue = BigInt(due) + interval * (missed + 1n);
+      // A timer that was set under an alias continues under the current name.
+      const currentKey = timers.keys.prefix + key.slice(keys.prefix.length);
+      setTimer(currentKey, nextDue, payload);
     }
     synchronous(timers.handler(cx, keys.decode(key) as never));
     return true;
@@ -94,6 +97,7 @@ export function timers<K>(
   return declare(registry.timers, new Timers(name, key, handler), `the timers ${name}`);
 }
 
+/** Passes a timer to its owner: a collection, the author's timers, or a schedule. */
 export function fireTimer(cx: Context, timer: FiredTimer): void {
   if (registry.collections.some((collection) => collection.timer?.(cx, timer))) return;
   if (registry.timers.some((declared) => Timers.fire(declared, cx, timer))) return;

@@ -1,4 +1,10 @@
-// Jobs whose worker is one function. The library takes the reports (docs/internals/module-abi.md, "Typed jobs").
+// Typed jobs, whose worker is one function in a generated client (docs/internals/module-abi.md, "Typed jobs").
+//
+// Unlike with jobs.ts, the author writes no commands for the worker. The library sends each attempt as a request, takes
+// the worker's reports with the reserved command `quorate.jobs.NAME`, and calls `onDone` or `onFailed`.
+//
+// If one of those two throws or traps, the report fails. The worker then repeats it with `later`. The library only
+// stores that outcome, and the job pauses until a timer calls the function again. So no result is lost.
 
 import { toUuid } from "../bytes.ts";
 import { type Context, type Ignored, type ReadContext, synchronous } from "../context.ts";
@@ -39,6 +45,7 @@ export interface TypedJobsOptions<J, R> extends JobLimits {
 
 const Report = t.object({
   job: t.u64(),
+  /** "begun" confirms an offer, "ready" asks for jobs after a missed offer, and "running" renews the lease. */
   outcome: t.enum("begun", "ready", "running", "done", "failed", "given-up"),
   result: t.json().optional(),
   error: t.string().optional(),
@@ -72,7 +79,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     this.results = valuesOf(this.name, options.returns ?? (t.json() as AnyType as AnyType<R>));
   }
 
-  /** Returns the idempotency key of a job. A job from a version with its own reports has none at first. */
+  /** Returns the idempotency key of a job. A job that was submitted before its collection became typed gets one here. */
   ensureKey(id: bigint): string {
     const stored = this.records.prefix + KEY + idKey(id);
     let key = host.get(stored);
@@ -83,36 +90,55 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     return key;
   }
 
-  /** Handles a report. A worker repeats a refused one with `later`, which runs no function of the module. */
-  take(cx: Context, { job: id, outcome, result, error = "", later }: Infer<typeof Report>): void {
-    if (outcome === "ready") {
+  /** Handles a report. With `later`, it runs no function of the author. */
+  take(cx: Context, report: Infer<typeof Report>): void {
+    if (report.outcome === "ready") {
       this.resume(cx);
       return;
     }
-    const job = this.assigned(cx, id);
-    if (outcome === "begun") this.confirm(job);
-    else if (outcome === "running") this.startTimer(job);
-    else if (outcome === "done") {
-      const { returns } = this.options;
-      const value = (returns && convertWhole(returns.read, result, `a result of ${this.name}`)) as R;
-      if (value === BAD) throw malformedPayload("result", reason());
-      if (later) {
-        put(this.resultKey(id), returns ? this.results.encode(value) : "null");
-        console.error(`${this.name}: the result of job ${id} waits until the module takes it: ${error}`);
-        this.postpone(cx, job, error);
-      } else this.finish(cx, job, value);
+    const job = this.assigned(cx, report.job);
+    if (report.outcome === "begun") this.confirm(job);
+    else if (report.outcome === "running") this.startTimer(job);
+    else if (report.outcome === "done") this.takeResult(cx, job, report);
+    else this.takeFailure(cx, job, report);
+  }
+
+  private takeResult(
+    cx: Context,
+    job: Job<J>,
+    { job: id, result, error = "", later }: Infer<typeof Report>,
+  ): void {
+    const { returns } = this.options;
+    const value = (returns ? convertWhole(returns.read, result, `a result of ${this.name}`) : undefined) as R;
+    if (value === BAD) throw malformedPayload("result", reason());
+    if (!later) {
+      this.finish(cx, job, value);
+      return;
+    }
+    put(this.resultKey(id), returns ? this.results.encode(value) : "null");
+    console.error(`${this.name}: the result of job ${id} waits until the module takes it: ${error}`);
+    this.postpone(cx, job, error);
+  }
+
+  private takeFailure(cx: Context, job: Job<J>, { outcome, error = "", later }: Infer<typeof Report>): void {
+    // Giving up makes this attempt the last one.
+    if (outcome === "given-up") job.attemptsLeft = 1;
+    if (later) {
+      const attemptsLeft = Math.max(job.attemptsLeft - 1, 0);
+      this.postpone(cx, { ...job, attemptsLeft }, error);
     } else {
-      if (outcome === "given-up") job.attemptsLeft = 1;
-      if (later) this.postpone(cx, { ...job, attemptsLeft: Math.max(job.attemptsLeft - 1, 0) }, error);
-      else this.fail(cx, job, error);
+      this.fail(cx, job, error);
     }
   }
 
+  /** Makes a session a worker if it asks for these jobs. Refuses a client that the option `worker` does not name. */
   override begin(cx: Context, session: Bytes, list: CapabilityList): boolean {
-    const { [WORK_ON]: wanted, "quorate.client": client } = Object.fromEntries(list);
-    if (wanted !== this.name) return false;
-    const { worker = client } = this.options;
-    if (client !== undefined && client !== worker) {
+    const capabilities = Object.fromEntries(list);
+    if (capabilities[WORK_ON] !== this.name) return false;
+    const { worker } = this.options;
+    // Only a cluster with identities knows the name of the client.
+    const client = capabilities["quorate.client"];
+    if (worker !== undefined && client !== undefined && client !== worker) {
       throw new Refusal(Refusal.FORBIDDEN, `only the client ${worker} may work on ${this.name}`);
     }
     const own = list.filter(([name]) => name === WORK_ON || name === SLOTS);
@@ -133,6 +159,7 @@ class TypedScheduler<J, R> extends JobScheduler<J> {
     sendRequest([worker.session], encodeJson(type, request, "the job"));
   }
 
+  /** A job also pauses while its stored result waits for `onDone`. */
   protected override endPause(cx: Context, job: Job<J>): void {
     const result = host.get(this.resultKey(job.id));
     if (result === undefined) super.endPause(cx, job);
@@ -157,7 +184,9 @@ export class TypedJobs<J, R> extends JobList<J> {
 
   constructor(name: string, payload: AnyType<J>, options: TypedJobsOptions<J, R>) {
     if (!/^[a-z0-9-]+$/.test(name)) throw new TypeError(`name the jobs "${name}" like "welcome-mails"`);
-    const [type, tag, { worker, returns }] = [jobType(payload), tagOf(name), options];
+    const { worker, returns } = options;
+    const type = jobType(payload);
+    const tag = tagOf(name);
     const records = new JobRecords(name, type, `${WORK_ON}=${name}`);
     const scheduler = new TypedScheduler(records, payload, options);
     super(type, scheduler, options);
@@ -169,7 +198,7 @@ export class TypedJobs<J, R> extends JobList<J> {
   /** Adds a job of up to 128 KiB, and returns its id. A free worker gets it at once. */
   submit(cx: Context, payload: J, limits?: JobLimits): bigint {
     const id = this.add(cx, payload, `${WORK_ON}=${this.scheduler.name}`, limits);
-    // A restored backup must have the key, even if it is from before the first attempt.
+    // The key is drawn now, not at the first attempt. So each backup that has the job also has the same key.
     (this.scheduler as TypedScheduler<J, R>).ensureKey(id);
     return id;
   }

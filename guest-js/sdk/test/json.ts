@@ -1,4 +1,6 @@
 // JSON with integers of any size, which Node.js 20 cannot read or write by itself.
+//
+// Such a number passes through `JSON.parse` and `JSON.stringify` as a string that begins with a random mark.
 
 import { randomUUID } from "node:crypto";
 
@@ -20,7 +22,8 @@ export function stringify(json: unknown): string {
   const marked = JSON.stringify(json, (_, value) => {
     if (typeof value === "bigint") return `${MARK}${value}`;
     if (Object.is(value, -0)) return `${MARK}-0.0`;
-    return Number.isInteger(value) && !Number.isSafeInteger(value) ? MARK + value.toExponential() : value;
+    const isLarge = Number.isInteger(value) && !Number.isSafeInteger(value);
+    return isLarge ? MARK + value.toExponential() : value;
   });
   return marked.replace(new RegExp(`"${MARK}([^"]+)"`, "g"), "$1");
 }

@@ -1,4 +1,5 @@
-// A worker in a simulation. It reports as the generated clients do.
+// Runs one attempt at a typed job in a simulation, and reports its outcome as the worker of a generated client does
+// (docs/internals/module-abi.md, "Typed jobs").
 
 import type { JobsInterface } from "../store/typed-jobs.ts";
 import { BAD, wrongType } from "../types/mismatch.ts";
@@ -17,7 +18,10 @@ export interface JobAttempt {
 
 class GivenUp extends Error {}
 
-/** Runs `handler`, and sends its outcome. Fails if `onDone` or `onFailed` does, or an assertion of the test. */
+/**
+ * Runs `handler`, and sends its outcome. An exception of the handler is a failed attempt. This function itself throws
+ * only to fail the test: after a failed assertion, or if `onDone` or `onFailed` throws.
+ */
 export async function attempt(
   { tag, returns }: JobsInterface,
   { id, key, attempt }: Omit<JobAttempt, "giveUp">,
@@ -39,6 +43,7 @@ export async function attempt(
   try {
     await send(stringify({ [tag]: { job: id, ...report } }));
   } catch (refusal) {
+    // With `later`, the library only stores the outcome, and a timer runs `onDone` or `onFailed` again.
     await send(stringify({ [tag]: { job: id, error: (refusal as Error).message, ...report, later: true } }));
     throw refusal;
   }

@@ -1,4 +1,4 @@
-// Calendar dates, and times as text. The library for Rust has the same rules and messages.
+// The type `t.date()`, and the parser for times in a string. The library for Rust has the same rules and messages.
 
 import { host } from "../runtime.ts";
 import { BAD, type Bad, mismatch, wrongType } from "./mismatch.ts";
@@ -11,9 +11,12 @@ const DAY_MILLIS = 86_400_000;
 /** A key counts the days from the year 1, as chrono does. */
 const DAYS_BEFORE_1970 = 719_163;
 const DATE = /^\d{4}-\d\d-\d\d$/;
+/** The date, hour, minute, second, fraction of a second, and the rest, which should be the offset. */
 const TIME = /^(.{10})[Tt ]([01]\d|2[0-3]):([0-5]\d):([0-5]\d)(?:\.(\d+))?(.*)$/;
+/** `Z`, or a sign, hours and perhaps minutes. */
 const OFFSET = /^(?:[Zz]|([+-])([01]\d|2[0-3])(?::?([0-5]\d))?)$/;
 
+/** Returns the date for the days since 1970, or "" if it is out of range. */
 function dateOf(days: number): string {
   const time = new Date(days * DAY_MILLIS);
   return Number.isNaN(time.getTime()) ? "" : time.toISOString().slice(0, 10);
@@ -23,6 +26,7 @@ function dateOf(days: number): string {
 function daysOf(text: unknown): number | undefined {
   if (typeof text !== "string" || !DATE.test(text)) return undefined;
   const days = Date.parse(`${text}T00:00:00Z`) / DAY_MILLIS;
+  // `Date.parse` may turn 30 February into a day in March.
   return dateOf(days) === text ? days : undefined;
 }
 
@@ -39,15 +43,19 @@ export function parseTime(text: string): bigint | Bad {
   const offset = OFFSET.exec(rest);
   if (!offset) return mismatch(A_TIME, text);
   const [, sign, offsetHours = 0, offsetMinutes = 0] = offset;
-  const shift = (sign === "-" ? -1 : 1) * (60 * Number(offsetHours) + Number(offsetMinutes));
-  const seconds = 60 * (1440 * days + 60 * Number(hour) + Number(minute) - shift) + Number(second);
+  const offsetSize = 60 * Number(offsetHours) + Number(offsetMinutes);
+  const localMinutes = 1440 * days + 60 * Number(hour) + Number(minute);
+  const utcMinutes = sign === "-" ? localMinutes + offsetSize : localMinutes - offsetSize;
+  const seconds = 60 * utcMinutes + Number(second);
   if (seconds < 0) return mismatch("a time in 1970 or later", text);
-  return BigInt(seconds) * 1_000_000n + BigInt(fraction.padEnd(6, "0").slice(0, 6));
+  const micros = BigInt(fraction.padEnd(6, "0").slice(0, 6));
+  return BigInt(seconds) * 1_000_000n + micros;
 }
 
 const checkDate = (value: unknown) =>
   daysOf(value) === undefined ? mismatch('a date such as "1957-03-09"', value) : (value as string);
 
+/** A date is a string in the module and in JSON. In a key, it is a number of days in four bytes. */
 export const date = keyType<string>({
   read: checkDate,
   write: checkDate,

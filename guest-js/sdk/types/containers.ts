@@ -1,4 +1,5 @@
-// Arrays, tuples, records, recursive types and any JSON.
+// The types that contain others: arrays, tuples, records, recursive types and any JSON. type.ts explains `read` and
+// `write`.
 
 import { host, isInModule } from "../runtime.ts";
 import type { Definitions } from "./definitions.ts";
@@ -11,12 +12,17 @@ import { type AnyType, type Infer, type KeyCodec, type KeyType, Type } from "./t
 
 type Convert = (value: unknown) => unknown;
 
-/** Returns `write` for a value that is no field of an object, and so cannot be left out. */
+/**
+ * Returns `write` for a value that is not a field of an object. JSON shows `undefined` by leaving a field out. Such a
+ * value cannot be left out, so if its type also has `null`, a stored `undefined` would read back as `null`.
+ */
 export function writeWhole({ write, hasNull, hasUndefined }: AnyType): Convert {
   if (!(hasNull && hasUndefined)) return write;
   const expected = "null or a value, because only a field of an object can be both undefined and null";
-  return (value) =>
-    value === undefined && fit.isStoring ? mismatch(expected, value) : (write(value) ?? null);
+  return (value) => {
+    if (value === undefined && fit.isStoring) return mismatch(expected, value);
+    return write(value) ?? null;
+  };
 }
 
 export function array<T>(item: AnyType<T>): Type<T[]> {
@@ -127,10 +133,11 @@ export function record<T>(item: AnyType<T>): Type<Record<string, T>> {
   });
 }
 
+/** `describe` gets a stand-in for the type that it returns. The stand-in forwards to that type once it exists. */
 export function recursive<T>(name: string, describe: (self: Type<T>) => Type<T>): Type<T> {
   let whole: Type<T> | undefined;
   const schema = (definitions: Definitions) => (whole as Type<T>).schema(definitions);
-  const self = (hasNull: boolean, hasUndefined: boolean) =>
+  const standIn = ({ hasNull, hasUndefined }: { hasNull: boolean; hasUndefined: boolean }) =>
     new Type<T>({
       read: (value) => (whole ? whole.read(value) : mismatch(`no ${name} within its own description`, value)),
       write: (value) => (whole as Type<T>).write(value),
@@ -138,11 +145,12 @@ export function recursive<T>(name: string, describe: (self: Type<T>) => Type<T>)
       hasNull,
       hasUndefined,
     });
-  whole = describe(self(false, false));
-  const known = self(whole.hasNull, whole.hasUndefined);
-  // `self.optional()` depends on these two.
-  if (known.hasNull || known.hasUndefined) whole = describe(known);
-  return known;
+  // `self.optional()` depends on whether the type has `null` or `undefined`, which only its description tells. So
+  // guess that it has neither, and describe it again if that was wrong.
+  whole = describe(standIn({ hasNull: false, hasUndefined: false }));
+  const self = standIn(whole);
+  if (self.hasNull || self.hasUndefined) whole = describe(self);
+  return self;
 }
 
 export type Json = null | boolean | number | bigint | string | Json[] | { [key: string]: Json };
@@ -154,12 +162,12 @@ function writeJson(value: unknown): unknown {
     return Number.isSafeInteger(value) && !Object.is(value, -0) ? value : floatJson(value as number);
   }
   if (typeof value === "bigint") {
-    const isNumber = fit.isStoring && Number.isSafeInteger(Number(value));
-    return isNumber ? mismatch("a number, because JSON has a bigint only beyond 2^53", value) : value;
+    const readsBackAsNumber = fit.isStoring && Number.isSafeInteger(Number(value));
+    if (readsBackAsNumber) return mismatch("a number, because JSON has a bigint only beyond 2^53", value);
+    return value;
   }
-  return value === null || typeof value === "string" || typeof value === "boolean"
-    ? value
-    : mismatch("JSON", value);
+  if (value === null || typeof value === "string" || typeof value === "boolean") return value;
+  return mismatch("JSON", value);
 }
 
 export const json = new Type<Json>({

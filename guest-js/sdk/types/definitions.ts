@@ -19,7 +19,7 @@ export class Definitions {
 
   refer(name: string, schema: (definitions: Definitions) => JsonSchema): JsonSchema {
     if (!this.has(name)) {
-      if (!/^[A-Za-z]\w*$/.test(name)) throw new TypeError(`"${name}" is no name for a type`);
+      if (!/^[A-Za-z]\w*$/.test(name)) throw new TypeError(`"${name}" is not a valid name for a type`);
       // First, because the type may refer to itself.
       this.sources.set(name, schema);
       this.schemas[name] = schema(this);

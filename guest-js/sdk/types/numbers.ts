@@ -40,10 +40,16 @@ function integerSchema(bits: number, isSigned: boolean) {
   return { type: "integer", format: `${isSigned ? "" : "u"}int${bits}`, minimum: isSigned ? undefined : 0 };
 }
 
+/** Returns the range of an integer type, as far as a `number` holds it exactly. */
+function rangeOf(bits: number, isSigned: boolean): { smallest: number; largest: number } {
+  if (bits === 64) return { smallest: isSigned ? -MAX_SAFE_INTEGER : 0, largest: MAX_SAFE_INTEGER };
+  if (isSigned) return { smallest: -(2 ** (bits - 1)), largest: 2 ** (bits - 1) - 1 };
+  return { smallest: 0, largest: 2 ** bits - 1 };
+}
+
 /** An integer that is a `number`. */
 export function integer(bits: number, isSigned: boolean, limits: Limits = {}): KeyType<number> {
-  const largest = bits === 64 ? MAX_SAFE_INTEGER : 2 ** (isSigned ? bits - 1 : bits) - 1;
-  const smallest = isSigned ? (bits === 64 ? -largest : -largest - 1) : 0;
+  const { smallest, largest } = rangeOf(bits, isSigned);
   const { min = smallest, max = largest } = limits;
   if (!(isSafeInteger(min) && isSafeInteger(max) && smallest <= min && min <= max && max <= largest)) {
     throw new RangeError(`min and max must be integers from ${smallest} to ${largest}, in this order`);
@@ -54,11 +60,15 @@ export function integer(bits: number, isSigned: boolean, limits: Limits = {}): K
     typeof value === "number" && value >= min && value <= max && value % 1 === 0
       ? value + 0
       : mismatch(expected, value);
-  const isWhole = bits < 64 && min === smallest && max === largest;
+  // The format in the schema implies the full range, except for 64 bits, where a `number` has less.
+  const hasFullRange = bits < 64 && min === smallest && max === largest;
   return keyType({
     read: check,
     write: check,
-    schema: () => ({ ...integerSchema(bits, isSigned), ...(isWhole ? {} : { minimum: min, maximum: max }) }),
+    schema() {
+      const schema = integerSchema(bits, isSigned);
+      return hasFullRange ? schema : { ...schema, minimum: min, maximum: max };
+    },
     shape: [Kind.integer, isSigned, bits / 8, min, max],
     key: integerKey(bits, isSigned, check, check),
   });
@@ -66,7 +76,8 @@ export function integer(bits: number, isSigned: boolean, limits: Limits = {}): K
 
 /** An integer of 64 bits that is a `bigint`. */
 export function bigInteger(isSigned: boolean): KeyType<bigint> {
-  const [min, max] = isSigned ? [-(2n ** 63n), 2n ** 63n - 1n] : [0n, 2n ** 64n - 1n];
+  const min = isSigned ? -(2n ** 63n) : 0n;
+  const max = isSigned ? 2n ** 63n - 1n : 2n ** 64n - 1n;
   const smallest = isSigned ? -MAX_SAFE_INTEGER : 0;
   const expected = `an integer from ${min} to ${max}`;
   const expectedBigint = `a bigint from ${min} to ${max}`;
@@ -94,7 +105,10 @@ export function floatJson(value: number): unknown {
   return (JSON as unknown as { rawJSON(text: string): unknown }).rawJSON(text);
 }
 
-/** Returns true if the integer is this number, or its shortest digits, which `JSON.stringify` fills up with zeros. */
+/**
+ * Returns true if an integer in JSON means the number `value`. It is then equal, or it is what `JSON.stringify` writes
+ * for a large number: the shortest digits that identify it, padded with zeros.
+ */
 function standsFor(integer: bigint, value: number): boolean {
   if (!Number.isFinite(value)) return false;
   const digits = value.toExponential().replace(/\.|e.*/g, "");
@@ -112,7 +126,7 @@ export const float = new Type<number>({
   shape: [Kind.float],
 });
 
-/** Converts a time or duration. Returns a bigint only beyond 2^53. */
+/** Converts a time or duration from milliseconds to microseconds. Returns a bigint only beyond 2^53. */
 export function toMicros(millis: unknown): number | bigint | Bad {
   if (typeof millis !== "number" || !(millis >= 0 && millis <= MAX_SAFE_INTEGER)) {
     return mismatch("a number of milliseconds that is not negative", millis);
@@ -126,6 +140,7 @@ export function toMicros(millis: unknown): number | bigint | Bad {
 /** Until the year 2248, a number of milliseconds can tell all microseconds apart. */
 const EXACT_MICROS_MAX = 2 ** 43 * 1000;
 
+/** Converts microseconds to milliseconds. Refuses a time that would not convert back to the same microseconds. */
 function fromMicros(json: unknown): number | Bad {
   if (typeof json === "number" && json >= 0 && json < EXACT_MICROS_MAX && isSafeInteger(json))
     return json / 1000 + 0;
@@ -137,13 +152,16 @@ function fromMicros(json: unknown): number | Bad {
   return mismatch("microseconds since 1970 that need no rounding", json);
 }
 
+/** Reads microseconds. A payload, unlike a stored value, may also have a string of RFC 3339. */
 function readTime(json: unknown): number | Bad {
   if (fit.isLoading || typeof json === "number" || typeof json === "bigint") return fromMicros(json);
   const micros = typeof json === "string" ? parseTime(json) : mismatch(A_TIME, json);
-  // In a union, a string keeps the text.
-  return micros === BAD ? BAD : inexact(fromMicros(micros > MAX_SAFE_INTEGER ? micros : Number(micros)));
+  if (micros === BAD) return BAD;
+  // This counts as inexact, so that a union prefers a variant that keeps the string.
+  return inexact(fromMicros(micros > MAX_SAFE_INTEGER ? micros : Number(micros)));
 }
 
+/** A timestamp is milliseconds in the module, like `Date.now()`, and microseconds in JSON and in keys, as in Rust. */
 export const timestamp = keyType<number>({
   read: readTime,
   write(millis) {

@@ -1,9 +1,9 @@
-// Objects with fixed fields.
+// The type `t.object()`: an object with fixed fields. type.ts explains `read` and `write`.
 
 import type { Definitions, JsonSchema } from "./definitions.ts";
 import { DROPPED, fit, inexact } from "./fit.ts";
 import { BAD, inside, mismatch, NO_SUCH_FIELD } from "./mismatch.ts";
-import { OTHER, objectShape } from "./shape.ts";
+import { OTHER, objectShape, type Shape } from "./shape.ts";
 import { type AnyType, type Infer, type Presence, Type } from "./type.ts";
 
 export type Fields = Record<string, AnyType>;
@@ -17,27 +17,42 @@ export type ObjectOf<F extends Fields, Absent extends Presence = "optional"> = F
   }
 >;
 
+/** The conversion of one field, whose name may differ between the module and JSON. */
 interface Step {
   from: string;
   to: string;
   convert: (value: unknown) => unknown;
 }
 
+interface Rename {
+  old: string;
+  name: string;
+}
+
+interface Field {
+  name: string;
+  /** The name in JSON. */
+  json: string;
+  type: AnyType;
+}
+
 export function isObject(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-/** These have their content elsewhere, so a type whose fields are all optional would take them, and lose it. */
+/** These classes keep their content outside of fields. A type with only optional fields would accept them, and lose it. */
 const WITHOUT_FIELDS = [Uint8Array, Map, Set, Date, Promise, RegExp];
 
 export function hasFields(value: unknown): value is Record<string, unknown> {
   return (
-    isObject(value) && (value.constructor === Object || !WITHOUT_FIELDS.some((it) => value instanceof it))
+    isObject(value) &&
+    (value.constructor === Object || !WITHOUT_FIELDS.some((Class) => value instanceof Class))
   );
 }
 
-/** Returns a function that converts the fields of an object in order. `fit` decides on all others. */
+/** Returns a function that converts the fields of an object in order. `fit` decides what happens to unknown fields. */
 function converter(steps: Step[]): (value: unknown) => never {
+  // A missing field with a name such as `constructor` must not get the value of the prototype.
   const fields = steps.map((step) => ({ ...step, isInherited: step.from in Object.prototype }));
   const known = new Set(steps.map((step) => step.from));
   return (value) => {
@@ -54,7 +69,8 @@ function converter(steps: Step[]): (value: unknown) => never {
       for (const name in value) {
         if (known.has(name) || value[name] === undefined) continue;
         fit.distance += DROPPED;
-        if (!fit.refusesUnknown || (fit.refusesUnknown === "not-null" && value[name] === null)) continue;
+        if (!fit.refusesUnknown) continue;
+        if (fit.refusesUnknown === "not-null" && value[name] === null) continue;
         mismatch(NO_SUCH_FIELD, value[name]);
         return inside(name) as never;
       }
@@ -64,12 +80,12 @@ function converter(steps: Step[]): (value: unknown) => never {
 }
 
 /** Returns a function that gives fields their present names before it calls `read`. */
-function renaming(renames: [old: string, name: string][], read: (json: unknown) => never): typeof read {
+function renaming(renames: Rename[], read: (json: unknown) => never): typeof read {
   if (renames.length === 0) return read;
   return (json) => {
     if (!isObject(json)) return read(json);
     const renamed = { ...json };
-    for (const [old, name] of renames) {
+    for (const { old, name } of renames) {
       if (!Object.hasOwn(json, old)) continue;
       if (Object.hasOwn(renamed, name))
         return mismatch(`only one of \`${name}\` and \`${old}\``, json) as never;
@@ -82,43 +98,50 @@ function renaming(renames: [old: string, name: string][], read: (json: unknown) 
 
 /** `jsonName` returns the name of a field in JSON. */
 export function object<F extends Fields>(fields: F, jsonName = (name: string) => name): Type<ObjectOf<F>> {
-  const all = Object.entries(fields).map(([name, type]) => {
+  const all = Object.entries(fields).map(([name, type]): Field => {
     if (!(type instanceof Type)) throw new TypeError(`the field ${name} needs a type, such as t.string()`);
     return { name, json: jsonName(name), type };
   });
   if (Object.hasOwn(fields, "__proto__") || Object.getPrototypeOf(fields) instanceof Type) {
     throw new TypeError("a field cannot have the name __proto__");
   }
-  const renames = all.flatMap(({ json, type }) => type.aliases.map((old): [string, string] => [old, json]));
-  const names = [...all.map(({ json }) => json), ...renames.map(([old]) => old)];
+  const renames = all.flatMap(({ json, type }) => type.aliases.map((old) => ({ old, name: json })));
+  const names = [...all.map(({ json }) => json), ...renames.map(({ old }) => old)];
   const repeated = names.find((name, at) => names.indexOf(name) !== at);
   if (repeated !== undefined) throw new TypeError(`two fields have the name or alias ${repeated}`);
-  const property = ({ schema, aliases }: AnyType, definitions: Definitions) =>
-    aliases.length > 0 ? { ...schema(definitions), "x-aliases": aliases } : schema(definitions);
-  const schema = (definitions: Definitions): JsonSchema => ({
-    type: "object",
-    properties: Object.fromEntries(all.map(({ json, type }) => [json, property(type, definitions)])),
-    required: all
-      .filter(({ type }) =>
-        definitions.isSent ? type.presence === "required" : !(type.hasNull && type.hasUndefined),
-      )
-      .map((it) => it.json),
-  });
-  // The runtime would give such a field no property, and the module would find that of the prototype.
-  const hidesInherited = all.some(({ name, type }) => type.hasUndefined && name in Object.prototype);
+  const readSteps = all.map(({ name, json, type }) => ({ from: json, to: name, convert: type.read }));
+  const writeSteps = all.map(({ name, json, type }) => ({ from: name, to: json, convert: type.write }));
   return new Type({
-    read: renaming(
-      renames,
-      converter(all.map(({ name, json, type }) => ({ from: json, to: name, convert: type.read }))),
-    ),
-    write: converter(all.map(({ name, json, type }) => ({ from: name, to: json, convert: type.write }))),
-    schema,
-    shape: hidesInherited
-      ? OTHER
-      : objectShape(all.map(({ name, json, type }) => ({ name, json, shape: type.shape }))),
+    read: renaming(renames, converter(readSteps)),
+    write: converter(writeSteps),
+    schema: (definitions) => schemaOf(all, definitions),
+    shape: shapeOf(all),
     fieldNames: new Set([...all.map(({ name }) => name), ...names]),
     fields: new Map(Object.entries(fields)),
   });
+}
+
+function schemaOf(fields: Field[], definitions: Definitions): JsonSchema {
+  const properties = fields.map(({ json, type }) => {
+    const schema = type.schema(definitions);
+    return [json, type.aliases.length > 0 ? { ...schema, "x-aliases": type.aliases } : schema];
+  });
+  const isRequired = ({ type }: Field) => {
+    if (definitions.isSent) return type.presence === "required";
+    // The module writes `undefined` as `null`. It leaves a field out only if the type must tell the two apart.
+    return !(type.hasNull && type.hasUndefined);
+  };
+  return {
+    type: "object",
+    properties: Object.fromEntries(properties),
+    required: fields.filter(isRequired).map(({ json }) => json),
+  };
+}
+
+function shapeOf(fields: Field[]): Shape {
+  // The runtime creates no property for an absent field. For `constructor`, the module would then see the prototype's.
+  if (fields.some(({ name, type }) => type.hasUndefined && name in Object.prototype)) return OTHER;
+  return objectShape(fields.map(({ name, json, type }) => ({ name, json, shape: type.shape })));
 }
 
 /** Turns `payOut` into `pay-out`, and `getURL` into `get-url`. */

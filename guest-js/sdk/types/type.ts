@@ -1,5 +1,8 @@
 // A description of values. It is their TypeScript type, checks them, converts them from and to JSON, and
 // becomes a part of the module's schema.
+//
+// `read` converts parsed JSON to a value of the module, and `write` converts back. Both return `BAD` for a value of
+// the wrong type (mismatch.ts). The `shape` lets the runtime do the same for the usual values, much faster (shape.ts).
 
 import { type Bytes, host, isInModule } from "../runtime.ts";
 import type { Definitions, JsonSchema } from "./definitions.ts";
@@ -50,6 +53,7 @@ export interface KeyCodec<T> {
   readonly encodePrefix?: (start: unknown) => Bytes;
 }
 
+/** The arguments for a new `Type`, which documents them. */
 interface Parts<T> {
   readonly read: (json: unknown) => T | Bad;
   readonly write: (value: unknown) => unknown;
@@ -149,7 +153,7 @@ export function keyType<T>(parts: Parts<T> & { key: KeyCodec<T> }): KeyType<T> {
   return new Type(parts) as KeyType<T>;
 }
 
-/** `what` names the value in the exception for another type. */
+/** Encodes a value as JSON. If it has the wrong type, the exception calls it `what`. */
 export function encodeJson(type: AnyType, value: unknown, what: string): Bytes {
   const usual = host.toJsonAs(type.shape, value, "");
   if (usual !== undefined) return usual;
@@ -158,42 +162,64 @@ export function encodeJson(type: AnyType, value: unknown, what: string): Bytes {
   return host.toJson(json);
 }
 
-/** Returns the result of `write` as `read` gets it later. In Node.js, `write` returns it so. */
+/**
+ * Returns what `read` would get after the result of `write` was encoded and parsed. In a module, that result can contain
+ * raw JSON. In Node.js, it is already plain.
+ */
 export function reparsed(json: unknown): unknown {
   const isKept = !isInModule || json === undefined || typeof json === "string";
   return isKept ? json : host.fromJson(host.toJson(json));
 }
 
+/** Returns the parts of a type that also allows `nothing`, which is `null` or `undefined`. */
 function orNothing<T, N extends null | undefined>(inner: AnyType<T>, nothing: N): Parts<T | N> {
-  const { read, write, schema, shape, aliases } = inner;
   const hasNull = inner.hasNull || nothing === null;
   const hasUndefined = inner.hasUndefined || nothing === undefined;
-  const conversions: Pick<Parts<T | N>, "read" | "write" | "shape"> = hasNull && hasUndefined
-    ? {
-        shape: [Kind.default, [Kind.maybe, shape, null], undefined],
-        read: (json) => (json === undefined || json === null ? (json as N) : read(json)),
-        write: (value) => (value === undefined || value === null ? value : write(value)),
-      }
-    : {
-        shape: [Kind.maybe, shape, nothing],
-        read(json) {
-          if (json === undefined && nothing === null) fit.distance++;
-          return json === undefined || json === null ? nothing : read(json);
-        },
-        write: (value) =>
-          value === nothing ? null : value === undefined || value === null ? inexact(null) : write(value),
-      };
+  const conversions =
+    hasNull && hasUndefined ? withNullAndUndefined<T, N>(inner) : withOnly<T, N>(inner, nothing);
   return {
     ...conversions,
-    aliases,
+    aliases: inner.aliases,
     hasNull,
     hasUndefined,
-    schema(definitions) {
-      const { description, ...inner } = schema(definitions);
-      const isPlain = typeof inner.type === "string" && !("const" in inner || "enum" in inner);
-      return isPlain && inner.type !== "null"
-        ? { ...inner, type: [inner.type, "null"], description }
-        : { anyOf: [inner, { type: "null" }], description };
+    schema: (definitions) => nullableSchema(inner.schema(definitions)),
+  };
+}
+
+type Conversions<T> = Pick<Parts<T>, "read" | "write" | "shape">;
+
+/** Keeps the two apart: `null` is `null` in JSON, and `undefined` is an absent field. */
+function withNullAndUndefined<T, N>({ read, write, shape }: AnyType<T>): Conversions<T | N> {
+  return {
+    shape: [Kind.default, [Kind.maybe, shape, null], undefined],
+    read: (json) => (json === undefined || json === null ? (json as N) : read(json)),
+    write: (value) => (value === undefined || value === null ? value : write(value)),
+  };
+}
+
+/** Reads both `null` and an absent field as `nothing`, and writes `nothing` as `null`. */
+function withOnly<T, N extends null | undefined>(
+  { read, write, shape }: AnyType<T>,
+  nothing: N,
+): Conversions<T | N> {
+  return {
+    shape: [Kind.maybe, shape, nothing],
+    read(json) {
+      // The `null` is filled in.
+      if (json === undefined && nothing === null) fit.distance++;
+      return json === undefined || json === null ? nothing : read(json);
+    },
+    write(value) {
+      if (value === nothing) return null;
+      if (value === undefined || value === null) return inexact(null);
+      return write(value);
     },
   };
+}
+
+function nullableSchema({ description, ...inner }: JsonSchema): JsonSchema {
+  const hasOneType = typeof inner.type === "string" && inner.type !== "null";
+  const listsValues = "const" in inner || "enum" in inner;
+  if (hasOneType && !listsValues) return { ...inner, type: [inner.type, "null"], description };
+  return { anyOf: [inner, { type: "null" }], description };
 }

@@ -1,4 +1,7 @@
-// A value of one of several types. It belongs to the variant that keeps the most of it.
+// The type `t.union()`: a value of one of several types, its *variants*.
+//
+// JSON does not name the variant, and several variants may accept a value. So a union tries them, and takes the one
+// that changes the value least, by the distance of fit.ts. A write fails if the value would not read back the same.
 
 import { DROPPED, fit } from "./fit.ts";
 import { BAD, type Bad, lastMismatch, type Mismatch, mismatch, restore } from "./mismatch.ts";
@@ -6,6 +9,7 @@ import { hasFields } from "./object.ts";
 import { OTHER, unionShape } from "./shape.ts";
 import { type AnyType, type Infer, reparsed, Type } from "./type.ts";
 
+/** A variant that accepts a value, with the result of its conversion. */
 interface Choice {
   variant: AnyType;
   converted: unknown;
@@ -14,8 +18,10 @@ interface Choice {
 
 export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> {
   const shape = unionShape(variants.map((variant) => variant.shape));
+  // A union has a shape only if no two variants accept the same value.
   const mayOverlap = shape === OTHER;
 
+  /** Returns the closest variant. If there is none, records a mismatch. */
   const choose = (direction: "read" | "write", value: unknown): Choice | undefined => {
     const { isComparing, distance } = fit;
     const mismatches = [];
@@ -33,14 +39,25 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
       fit.isComparing = isComparing;
       fit.distance = distance + (best?.distance ?? 0);
     }
-    if (!best) return void explain(mismatches, value);
-    if (best.distance < DROPPED || !fit.isStoring || direction === "read") return best;
-    // The dropped field may belong to the variant that was meant.
-    const meant = mayOverlap && mismatches.find(({ path, isTag }) => path !== "" && !isTag);
-    if (meant) return void restore(meant);
-    return mismatches.length + 1 === variants.length
-      ? best
-      : void mismatch("the fields of one variant", value);
+    if (!best) {
+      explain(mismatches, value);
+      return undefined;
+    }
+    const losesStoredField = best.distance >= DROPPED && fit.isStoring && direction === "write";
+    return losesStoredField && !mayDropField(mismatches, value) ? undefined : best;
+  };
+
+  /** Returns true if the variant that drops a field is surely the intended one. Otherwise records a mismatch. */
+  const mayDropField = (mismatches: Mismatch[], value: unknown): boolean => {
+    // The field may belong to a variant that has failed only because of a mistake inside it.
+    const intended = mayOverlap ? mismatches.find(({ path, isTag }) => path !== "" && !isTag) : undefined;
+    if (intended) {
+      restore(intended);
+      return false;
+    }
+    const isOnlyMatch = mismatches.length === variants.length - 1;
+    if (!isOnlyMatch) mismatch("the fields of one variant", value);
+    return isOnlyMatch;
   };
 
   const read = (json: unknown) => {
@@ -48,9 +65,10 @@ export function union<D extends AnyType[]>(variants: D): Type<Infer<D[number]>> 
     return choice ? (choice.converted as Infer<D[number]>) : BAD;
   };
 
-  /** JSON does not name the variant, so another one may read it, as `t.string()` reads that of `t.bytes()`. */
+  /** Returns false if another variant would read the JSON differently, as `t.string()` does that of `t.bytes()`. */
   const readsBack = ({ variant, converted }: Choice) => {
     const json = reparsed(converted);
+    // These reads are only a trial, and must not count.
     const distance = fit.distance;
     const isAlone = variants.every((other) => other === variant || other.read(json) === BAD);
     const result = isAlone || isSame(read(json), variant.read(json));
@@ -90,6 +108,7 @@ function inOrderOfFit(variants: AnyType[], value: object): AnyType[] {
   const fitting = [];
   const others = [];
   for (const variant of variants) {
+    // Finds the first field that the variant does not know.
     const known = variant.fieldNames;
     let at = 0;
     while (at < names.length && known?.has(names[at] as string)) at++;
@@ -104,8 +123,9 @@ function explain(mismatches: Mismatch[], value: unknown): Bad {
   const inner = mismatches.filter(({ path }) => path !== "");
   const meant = inner.find(({ isTag }) => !isTag);
   if (meant) return restore(meant);
+  // No tag has matched, or the value has the wrong type as a whole.
   const first = inner[0];
   const alike = mismatches.filter(({ path }) => path === (first?.path ?? ""));
-  const expected = [...new Set(alike.map((it) => it.expected))].join(" or ");
+  const expected = [...new Set(alike.map((failure) => failure.expected))].join(" or ");
   return first ? restore({ ...first, expected }) : mismatch(expected, value);
 }

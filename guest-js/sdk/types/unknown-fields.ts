@@ -1,4 +1,6 @@
-// Keeps a field from vanishing when a value enters the module or its data.
+// Handles the fields that a value has and its type does not know, in arguments and in writes to the store.
+//
+// A conversion would drop such a field silently. These functions make it fail instead, or at least log the loss.
 
 import { fit } from "./fit.ts";
 import { BAD, reason } from "./mismatch.ts";
@@ -21,11 +23,15 @@ export function refusingUnknown<T>(
   }
 }
 
-/** A strict project refuses an unknown field. Another one drops it, and logs that `what` has lost it. */
+/**
+ * Converts a value that should have no unknown field. If it has one, a strict project gets `BAD`. Any other project
+ * gets the value without that field, and a warning about `what`.
+ */
 export function convertWhole<T>(convert: (value: unknown) => T, value: unknown, what: string): T {
   const whole = refusingUnknown(convert, value);
   if (whole !== BAD || project.isStrict) return whole;
   const cause = reason();
+  // If this succeeds, an unknown field was the only problem.
   const rest = convert(value);
   if (rest !== BAD)
     console.warn(`${what} loses a value: ${cause}. With "strict" in package.json, this fails`);

@@ -1,4 +1,7 @@
-// Draws stored types and changes of them. Each case is a collection of both versions of a module.
+// Draws the random cases of changes.test.ts.
+//
+// A case is a map with one entry, whose key and value have an old type in modules/changes-1.ts, and a new type in
+// modules/changes-2.ts. The value's change comes from `CHANGES`, and is wrapped in up to three `LAYERS`.
 
 import { t } from "quorate";
 import { inspect } from "quorate/inspect";
@@ -6,60 +9,71 @@ import type { AnyType } from "quorate/types/type";
 import { CASES, FIRST_SEED } from "./seeds.ts";
 
 interface Change {
-  types: [old: AnyType, changed: AnyType];
+  oldType: AnyType;
+  newType: AnyType;
+  /** The value that the old module stores. */
   value: unknown;
   /** The value as the new type must read it. `LOST` if it cannot. */
   expected: unknown;
-  /** The deployment must accept it. */
-  isEasy: boolean;
+  /** True if the deployment must accept the change. */
+  isHarmless: boolean;
 }
 
 const LOST = "lost";
-const pair = (old: AnyType, changed: AnyType, value: unknown, expected: unknown, isEasy = false): Change => ({
-  types: [old, changed],
-  value,
-  expected,
-  isEasy,
-});
-const easy = (old: AnyType, changed: AnyType, value: unknown, expected = value) =>
-  pair(old, changed, value, expected, true);
+
+/** A change that the deployment must accept. */
+function harmless(oldType: AnyType, newType: AnyType, value: unknown, expected = value): Change {
+  return { oldType, newType, value, expected, isHarmless: true };
+}
+
+/** A change that the deployment must refuse, unless the value reads as `expected`. */
+function risky(oldType: AnyType, newType: AnyType, value: unknown, expected: unknown): Change {
+  return { oldType, newType, value, expected, isHarmless: false };
+}
 
 const id = t.u8();
 const count = t.uint().optional();
-const [Plain, Remark] = [t.object({ id }), t.object({ id, remark: count })];
-const [a, b] = [t.literal("a"), t.literal("b")];
+const Plain = t.object({ id });
+const Remark = t.object({ id, remark: count });
+const a = t.literal("a");
+const b = t.literal("b");
 
-// The new type can decode each of these values. Otherwise the check would end before it compares any type.
+// `n` is a random number. The new type can decode each of these values. Otherwise the check would end before it
+// compares any type.
 const CHANGES: ((n: number) => Change)[] = [
-  (n) => easy(Remark, Remark, { id: 1, remark: n }),
-  (n) => pair(Remark, t.object({ id, comment: count }), { id: 1, remark: n }, { id: 1, comment: n }),
+  // Fields are kept, renamed, removed or added.
+  (n) => harmless(Remark, Remark, { id: 1, remark: n }),
+  (n) => risky(Remark, t.object({ id, comment: count }), { id: 1, remark: n }, { id: 1, comment: n }),
   (n) =>
-    easy(
+    harmless(
       Remark,
       t.object({ id, comment: count.alias("remark") }),
       { id: 1, remark: n },
       { id: 1, comment: n },
     ),
-  (n) => pair(Remark, Plain, { id: 1, remark: n }, LOST),
-  () => easy(Remark, Plain, { id: 1 }),
-  () => easy(Plain, Remark, { id: 1 }),
-  (n) => easy(Plain, t.object({ id, rank: t.uint().default(n) }), { id: 1 }, { id: 1, rank: n }),
-  (n) => easy(t.u32(), t.int(), n),
-  (n) => easy(t.u32(), t.number(), n),
-  () => easy(t.enum("a", "b"), t.enum("c", "b", "a"), "b"),
-  () => easy(t.enum("a", "b"), t.string(), "b"),
-  (n) => easy(t.uint(), t.union(t.string(), t.uint()), n),
-  (n) => easy(t.timestamp(), t.timestamp().named("Due"), n),
-  (n) => pair(t.timestamp(), t.uint(), n, n),
-  (n) => pair(t.uint(), t.timestamp(), n, n),
-  (n) => pair(t.timestamp(), t.number().named("Timestamp"), n, n),
-  () => pair(t.bytes(), t.string(), Uint8Array.of(104, 105), "hi"),
-  () => pair(t.string(), t.bytes(), "aGk=", LOST),
-  (n) => pair(t.tuple(t.uint(), t.timestamp()), t.tuple(t.timestamp(), t.uint()), [n, 1], [n, 1]),
-  (n) => pair(t.record(t.uint()), t.object({ ann: count }), { ann: 1, bob: n }, LOST),
-  (n) => pair(t.json(), Plain, { id: 1, remark: n }, LOST),
+  (n) => risky(Remark, Plain, { id: 1, remark: n }, LOST),
+  () => harmless(Remark, Plain, { id: 1 }),
+  () => harmless(Plain, Remark, { id: 1 }),
+  (n) => harmless(Plain, t.object({ id, rank: t.uint().default(n) }), { id: 1 }, { id: 1, rank: n }),
+  // The type gets wider, or only gets a name.
+  (n) => harmless(t.u32(), t.int(), n),
+  (n) => harmless(t.u32(), t.number(), n),
+  () => harmless(t.enum("a", "b"), t.enum("c", "b", "a"), "b"),
+  () => harmless(t.enum("a", "b"), t.string(), "b"),
+  (n) => harmless(t.uint(), t.union(t.string(), t.uint()), n),
+  (n) => harmless(t.timestamp(), t.timestamp().named("Due"), n),
+  // The same JSON gets a different meaning.
+  (n) => risky(t.timestamp(), t.uint(), n, n),
+  (n) => risky(t.uint(), t.timestamp(), n, n),
+  (n) => risky(t.timestamp(), t.number().named("Timestamp"), n, n),
+  () => risky(t.bytes(), t.string(), Uint8Array.of(104, 105), "hi"),
+  () => risky(t.string(), t.bytes(), "aGk=", LOST),
+  (n) => risky(t.tuple(t.uint(), t.timestamp()), t.tuple(t.timestamp(), t.uint()), [n, 1], [n, 1]),
+  // A part of the value has no field in the new type.
+  (n) => risky(t.record(t.uint()), t.object({ ann: count }), { ann: 1, bob: n }, LOST),
+  (n) => risky(t.json(), Plain, { id: 1, remark: n }, LOST),
   (n) =>
-    pair(
+    risky(
       t.union(t.object({ kind: a, remark: count }), t.object({ kind: b })),
       t.union(t.object({ kind: a }), t.object({ kind: b, remark: count })),
       { kind: "a", remark: n },
@@ -67,30 +81,51 @@ const CHANGES: ((n: number) => Change)[] = [
     ),
 ];
 
-type Layer = [type: (inner: AnyType) => AnyType, value: (inner: unknown) => unknown];
+/** Puts a type, and a value of that type, into a container. */
+interface Layer {
+  type: (inner: AnyType) => AnyType;
+  value: (inner: unknown) => unknown;
+}
 
 const LAYERS: Layer[] = [
-  [(inner) => t.object({ name: t.string(), inner }), (inner) => ({ name: "ann", inner })],
-  [(inner) => t.object({ inner: inner.optional() }), (inner) => ({ inner })],
-  [(inner) => t.array(inner), (inner) => [inner, inner]],
-  [(inner) => t.record(inner), (inner) => ({ ann: inner })],
-  [(inner) => t.tuple(t.uuid(), inner), (inner) => ["00000000-0000-0000-0000-000000000000", inner]],
-  [(inner) => t.union(a, t.object({ other: Remark }), t.object({ full: inner })), (full) => ({ full })],
-  [
-    (inner) => t.union(t.object({ kind: a, inner: t.uint() }), t.object({ kind: b, inner })),
-    (inner) => ({ kind: "b", inner }),
-  ],
+  { type: (inner) => t.object({ name: t.string(), inner }), value: (inner) => ({ name: "ann", inner }) },
+  { type: (inner) => t.object({ inner: inner.optional() }), value: (inner) => ({ inner }) },
+  { type: (inner) => t.array(inner), value: (inner) => [inner, inner] },
+  { type: (inner) => t.record(inner), value: (inner) => ({ ann: inner }) },
+  {
+    type: (inner) => t.tuple(t.uuid(), inner),
+    value: (inner) => ["00000000-0000-0000-0000-000000000000", inner],
+  },
+  {
+    type: (inner) => t.union(a, t.object({ other: Remark }), t.object({ full: inner })),
+    value: (full) => ({ full }),
+  },
+  {
+    type: (inner) => t.union(t.object({ kind: a, inner: t.uint() }), t.object({ kind: b, inner })),
+    value: (inner) => ({ kind: "b", inner }),
+  },
 ];
 
 const KEYS: Change[] = [
-  easy(t.u32(), t.u32(), 7),
-  easy(t.enum("a", "b"), t.string(), "a"),
-  easy(t.tuple(t.uint(), t.string()), t.tuple(t.uint({ max: 9 }), t.string()), [7, "a"]),
-  pair(t.u32(), t.i32(), 7, 7),
-  pair(t.string(), t.bytes(), "a", "a"),
-  pair(t.uint(), t.timestamp(), 7, 7),
-  pair(t.tuple(t.u32(), t.i32()), t.tuple(t.i32(), t.u32()), [1, 2], [2, 1]),
+  harmless(t.u32(), t.u32(), 7),
+  harmless(t.enum("a", "b"), t.string(), "a"),
+  harmless(t.tuple(t.uint(), t.string()), t.tuple(t.uint({ max: 9 }), t.string()), [7, "a"]),
+  risky(t.u32(), t.i32(), 7, 7),
+  risky(t.string(), t.bytes(), "a", "a"),
+  risky(t.uint(), t.timestamp(), 7, 7),
+  risky(t.tuple(t.u32(), t.i32()), t.tuple(t.i32(), t.u32()), [1, 2], [2, 1]),
 ];
+const HARMLESS_KEYS = KEYS.filter((key) => key.isHarmless);
+
+function wrapped(change: Change, layer: Layer): Change {
+  return {
+    oldType: layer.type(change.oldType),
+    newType: layer.type(change.newType),
+    value: layer.value(change.value),
+    expected: layer.value(change.expected),
+    isHarmless: change.isHarmless,
+  };
+}
 
 function draw(seed: number) {
   // The generator splitmix32.
@@ -102,17 +137,16 @@ function draw(seed: number) {
     return ((bits ^ (bits >>> 15)) >>> 0) % bound;
   };
   const pick = <T>(items: T[]) => items[below(items.length)] as T;
-  let row = pick(CHANGES)(pick([0, 1, 7, 70_000]));
-  for (let layers = below(4); layers > 0; layers--) {
-    const [type, value] = pick(LAYERS);
-    row = pair(type(row.types[0]), type(row.types[1]), value(row.value), value(row.expected), row.isEasy);
-  }
-  const key = pick(below(5) === 0 ? KEYS : KEYS.slice(0, 3));
+  const change = pick(CHANGES);
+  let row = change(pick([0, 1, 7, 70_000]));
+  for (let layers = below(4); layers > 0; layers--) row = wrapped(row, pick(LAYERS));
+  // Most keys are harmless, so that the value decides the case.
+  const key = pick(below(5) === 0 ? KEYS : HARMLESS_KEYS);
   return {
     name: `seed-${seed}`,
     key,
     row,
-    isEasy: key.isEasy && row.isEasy,
+    isHarmless: key.isHarmless && row.isHarmless,
     isAsBefore: (entry: unknown) => inspect(entry, 99) === inspect([key.expected, row.expected], 99),
   };
 }

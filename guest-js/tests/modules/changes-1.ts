@@ -1,9 +1,9 @@
-// Has the old type of each case in ../changes/cases.ts.
+// A map with the old types for each case in ../changes/cases.ts.
 
 import { command, defineModule, type KeyType, map } from "quorate";
 import { cases } from "../changes/cases.ts";
 
-const maps = cases.map(({ name, key, row }) => map(name, key.types[0] as KeyType<unknown>, row.types[0]));
+const maps = cases.map(({ name, key, row }) => map(name, key.oldType as KeyType<unknown>, row.oldType));
 
 export default defineModule({
   commands: {

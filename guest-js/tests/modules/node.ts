@@ -1,4 +1,5 @@
 // Code that must give the same answers in a module as in Node.js, and code that a module must refuse.
+// ../node.test.ts runs it on both sides.
 
 import { command, defineModule, t } from "quorate";
 
@@ -11,7 +12,7 @@ function attempt(code: () => unknown): unknown {
   }
 }
 
-/** Returns seeded strings of up to six pieces. */
+/** Returns random strings of up to six pieces. They are the same in each run. */
 function texts(count: number, pieces: string[]): string[] {
   let state = 1;
   const below = (limit: number) => {
@@ -28,17 +29,47 @@ function parts(url: URL) {
   return [url.href, url.origin, url.username, url.host, url.pathname, url.hash, [...url.searchParams]];
 }
 
+const URLS = [
+  "HTTP://Ann:p@ss@Shop.Example:80/a/../b%2e/é?q=a+b&r=%zz#é",
+  "http://0x7f.1",
+  "http://[::ffff:1.2.3.4]:8",
+  "http://Bücher.example",
+  "http://faß.example",
+  "http://ＡＢ。example",
+  "http://xn--a.example",
+  "http://a%20b",
+  "mailto:ann@shop.example",
+  "file:///C|/a",
+  "data:,é",
+  "http://a:65536",
+  "http://1.2.3.256",
+  "http://",
+  "a",
+];
+
+const DATES = [
+  "2026",
+  "2026-03",
+  "2026-03-01T23:30",
+  "2026-03-01 23:30:00",
+  "2026-03-01T24:00Z",
+  "2026-02-30",
+  "2026-13-01",
+  "2026-03-01T23:30:00.123456+09:00",
+  "2026-03-01T23:30+0900",
+  "2026/03/01",
+  "3/1/2026",
+  "2026-3-1",
+  "soon",
+  "",
+  "Sun, 01 Mar 2026 23:30:00 GMT",
+  "March 1, 2026 11:30 PM EST",
+  "1 Mar 2026",
+];
+
+/** Each function must return the same JSON in a module and in Node.js. */
 export const same: Record<string, () => unknown> = {
-  urls: () =>
-    [
-      ..."HTTP://Ann:p@ss@Shop.Example:80/a/../b%2e/é?q=a+b&r=%zz#é http://0x7f.1 http://[::ffff:1.2.3.4]:8".split(
-        " ",
-      ),
-      ..."http://Bücher.example http://faß.example http://ＡＢ。example http://xn--a.example http://a%20b".split(
-        " ",
-      ),
-      ..."mailto:ann@shop.example file:///C|/a data:,é http://a:65536 http://1.2.3.256 http:// a".split(" "),
-    ].map((text) => attempt(() => parts(new URL(text)))),
+  urls: () => URLS.map((text) => attempt(() => parts(new URL(text)))),
   invalidUrl() {
     try {
       return new URL("/a", "b");
@@ -101,29 +132,25 @@ export const same: Record<string, () => unknown> = {
     const copy = structuredClone(value);
     copy.bytes[1] = 9;
     const error = structuredClone(new RangeError("far", { cause: 1 }));
-    return [
-      [copy.tail[0], bytes[1], Object.entries(copy.holes), copy.holes.length, Object.is(copy.holes[1], -0)],
-      [
-        copy.map instanceof Map,
-        copy.map.get("all") === copy,
-        `${[...(copy.map.get(copy.point) as Set<bigint>)]}`,
-      ],
-      [
-        copy.point.constructor.name,
-        copy.at,
-        `${copy.rule}`,
-        error instanceof RangeError,
-        `${error}`,
-        error.cause,
-      ],
-      [() => 1, Symbol(), new WeakMap(), { a: [Math.abs] }].map((it) => attempt(() => structuredClone(it))),
-    ];
+    const uncloneable = [() => 1, Symbol(), new WeakMap(), { a: [Math.abs] }];
+    return {
+      sharedBuffer: [copy.tail[0], bytes[1]],
+      holes: [Object.entries(copy.holes), copy.holes.length, Object.is(copy.holes[1], -0)],
+      isMap: copy.map instanceof Map,
+      keepsCycle: copy.map.get("all") === copy,
+      set: `${[...(copy.map.get(copy.point) as Set<bigint>)]}`,
+      className: copy.point.constructor.name,
+      date: copy.at,
+      rule: `${copy.rule}`,
+      error: [error instanceof RangeError, `${error}`, error.cause],
+      uncloneable: uncloneable.map((thing) => attempt(() => structuredClone(thing))),
+    };
   },
   order() {
     const ascii = Array.from({ length: 95 }, (_, at) => String.fromCharCode(32 + at));
-    return [[...ascii, ..."\t\n\v\f\r"], texts(200, [..."aAbB1_- "])].map((list) =>
-      list.sort((a, b) => a.localeCompare(b)),
-    );
+    const characters = [...ascii, ..."\t\n\v\f\r"];
+    const words = texts(200, [..."aAbB1_- "]);
+    return [characters, words].map((list) => list.sort((a, b) => a.localeCompare(b)));
   },
   letterCase: () => ["Iİßǅ".toLocaleLowerCase(), "iıßǅ".toLocaleUpperCase("en-US")],
   dates: () =>
@@ -137,22 +164,13 @@ export const same: Record<string, () => unknown> = {
         date.getTimezoneOffset(),
       ];
     }),
-  parsedDates: () =>
-    [
-      ..."2026,2026-03,2026-03-01T23:30,2026-03-01 23:30:00,2026-03-01T24:00Z,2026-02-30,2026-13-01".split(
-        ",",
-      ),
-      ..."2026-03-01T23:30:00.123456+09:00,2026-03-01T23:30+0900,2026/03/01,3/1/2026,2026-3-1,soon,".split(
-        ",",
-      ),
-      ...["Sun, 01 Mar 2026 23:30:00 GMT", "March 1, 2026 11:30 PM EST", "1 Mar 2026", `${new Date(1e12)}`],
-    ].map(Date.parse),
+  parsedDates: () => [...DATES, `${new Date(1e12)}`].map(Date.parse),
   numbers: () =>
-    [0.1 + 0.2, 1e21, 1.005, -1e-7, 2.5].map((it) => [
-      `${it}`,
-      it.toFixed(2),
-      it.toPrecision(1),
-      Math.round(it),
+    [0.1 + 0.2, 1e21, 1.005, -1e-7, 2.5].map((number) => [
+      `${number}`,
+      number.toFixed(2),
+      number.toPrecision(1),
+      Math.round(number),
     ]),
   functionText: () => [/^class\b/.test(`${class {}}`), `${(a: number) => a + 1}`, `${new Function("a", "")}`],
   recursion() {
@@ -161,7 +179,7 @@ export const same: Record<string, () => unknown> = {
   },
 };
 
-/** Each has the name that its trap must contain. An exception would be caught here. */
+/** Each function must trap, with its name in the message. A mere exception would fail the test: `answer` catches it. */
 export const refused: Record<string, () => unknown> = {
   toLocaleDateString: () => new Date(0).toLocaleDateString("en-CA", { timeZone: "Asia/Tokyo" }),
   toLocaleTimeString: () => new Date(0).toLocaleTimeString(),

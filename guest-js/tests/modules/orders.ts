@@ -2,8 +2,12 @@
 
 import { command, defineModule, map, message, outbox, query, Refusal, sequence, t, table } from "quorate";
 
+// The amount of a charge selects its fate. 0 is a trap, and more than 5,000 is refused.
+/** The sender repeats this refused charge, with 1 cent. */
 const RETRIED = 10_000;
+/** The receiver writes one note for each cent of this charge. */
 const MANY_NOTES = 2000;
+
 const Charge = t.object({ order: t.u64(), cents: t.uint() });
 const states = map("states", t.u64(), t.string());
 const ids = sequence("ids");

@@ -1,4 +1,4 @@
-// Pages with a fixed end.
+// The module of ../pages.test.ts. It shows its ids in pages of two: ascending, descending, or only the odd ones.
 
 import { command, defineModule, query, t, table } from "quorate";
 
@@ -8,7 +8,7 @@ export default defineModule({
   commands: {
     put: command({
       args: { id: t.u8(), text: t.string() },
-      handler: (cx, it) => rows.set(cx, it.id, it.text),
+      handler: (cx, { id, text }) => rows.set(cx, id, text),
     }),
     remove: command({ args: t.u8(), handler: (cx, id) => rows.delete(cx, id) }),
   },
@@ -19,7 +19,8 @@ export default defineModule({
       handler(cx, { view, after, until }) {
         const all = rows.entries(cx).map(([id]) => id);
         const odd = rows.byText.keys(cx).filter((id) => id % 2 === 1);
-        return { up: all, down: all.descending(), odd }[view].page(after, 2, until);
+        const views = { up: all, down: all.descending(), odd };
+        return views[view].page(after, 2, until);
       },
     }),
   },

@@ -1,4 +1,4 @@
-// `insert` and `patch`.
+// The module of ../rows.test.ts, with right and wrong uses of `insert` and `patch`.
 
 import { command, defineModule, map, query, Refusal, sequence, t, table } from "quorate";
 
@@ -15,6 +15,7 @@ const cards = table("cards", sequence("ids"), Card.named("Card")).index(
   { unique: true },
 );
 const files = table("files", t.uuid(), t.object({ id: t.uuid() }));
+/** It has no source of keys, and its index has the name of the method `patch`. */
 const versions = table("versions", t.uint(), t.u8()).index("patch", t.u8(), (patch) => patch);
 const names = map("names", t.uint(), t.string());
 const card = (title: string) => ({ title, note: "n", owner: "ann", rank: 3 });

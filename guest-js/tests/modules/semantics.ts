@@ -52,7 +52,7 @@ const cases = {
   },
   globals: () =>
     ["fetch", "setTimeout", "Intl", "WeakRef", "process", "require", "quorateHost"].filter(
-      (it) => it in globalThis,
+      (name) => name in globalThis,
     ),
   loaded: () => loaded,
   topLevelCounter: () => ++counter,

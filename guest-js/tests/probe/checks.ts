@@ -1,4 +1,4 @@
-// Assertions inside a module.
+// Assertions for the programs that run inside the probe module (module.ts), where there is no `node:assert`.
 
 import { type Context, item, type Range, type Type } from "quorate";
 import { inspect } from "quorate/inspect";
@@ -10,13 +10,14 @@ const isObject = (value: unknown): value is Fields => typeof value === "object" 
 /** Unless `isStrict`, 0 equals -0, and prototypes do not matter. A field that is absent equals `undefined`. */
 function isSame(one: unknown, other: unknown, isStrict: boolean): boolean {
   if (!isObject(one) || !isObject(other)) return isStrict ? Object.is(one, other) : one === other;
-  const kindOf = (it: Fields) => (isStrict ? Object.getPrototypeOf(it) : Object.prototype.toString.call(it));
-  const field = (it: Fields, name: string) => (isStrict || Object.hasOwn(it, name) ? it[name] : undefined);
-  const names = [...Object.keys(one), ...Object.keys(other), ...(Array.isArray(one) ? ["length"] : [])];
-  return (
-    kindOf(one) === kindOf(other) &&
-    [...new Set(names)].every((name) => isSame(field(one, name), field(other, name), isStrict))
-  );
+  const kindOf = (object: Fields) =>
+    isStrict ? Object.getPrototypeOf(object) : Object.prototype.toString.call(object);
+  if (kindOf(one) !== kindOf(other)) return false;
+  const field = (object: Fields, name: string) =>
+    isStrict || Object.hasOwn(object, name) ? object[name] : undefined;
+  const names = new Set([...Object.keys(one), ...Object.keys(other)]);
+  if (Array.isArray(one)) names.add("length");
+  return [...names].every((name) => isSame(field(one, name), field(other, name), isStrict));
 }
 
 export function expect(actual: unknown, expected: unknown, what = "the value", isStrict = true): void {
@@ -49,6 +50,7 @@ export function throughStore(cx: Context, type: unknown, value: unknown): unknow
   return read;
 }
 
+/** Checks that a value of a union reads back the same, unless the library refuses to store it as ambiguous. */
 export function expectKeptOrAmbiguous(cx: Context, union: unknown, value: unknown): void {
   try {
     expect(throughStore(cx, union, value), value, "the value of the union", false);

@@ -1,4 +1,5 @@
-// Behaviour of types and collections that random cases do not reach. Each function is a test.
+// Behaviour of types and collections that random cases do not reach. Each function is a test, which runs inside the
+// probe module (module.ts).
 
 import { type Context, item, type Json, jobs, map, type Type, t, table } from "quorate";
 import { host } from "quorate/runtime";
@@ -7,12 +8,14 @@ import type { AnyType } from "quorate/types/type";
 import { expect, expectError, record, throughStore } from "./checks.ts";
 
 const read = (type: AnyType, json: string) => type.read(host.fromJson(json));
+/** Returns arrays that are nested this deep. */
 const nested = (levels: number) => host.fromJson("[".repeat(levels) + "]".repeat(levels)) as Json;
 
 const Guest = t.object({ customer: t.object({ mail: t.string() }) });
 const Member = t.object({ customer: t.object({ mail: t.string(), account: t.uint() }) });
 const Patch = t.string().nullable().optional();
 
+/** Returns a table with this many rows, whose ids and ranks count from 0. */
 function notes(cx: Context, count: number, text = "") {
   const rows = table("notes", t.uint(), t.object({ rank: t.uint(), text: t.string() })).index(
     "byRank",
@@ -26,7 +29,7 @@ function notes(cx: Context, count: number, text = "") {
 export const examples: Record<string, (cx: Context) => void> = {
   "a value that cannot be kept is refused"(cx) {
     const Optional = t.object({ a: t.u8().optional() });
-    const cases: [AnyType, unknown[], RegExp][] = [
+    const cases: [type: AnyType, values: unknown[], message: RegExp][] = [
       [t.number(), [Number.NaN, 1 / 0, 1n], /a finite number/],
       [t.json(), [Number.NaN, [undefined], Array(1), new Date(0), new Map(), new (class {})()], /wrong type/],
       [t.json(), ["\ud800", { "\udc00": 1 }], /surrogate/],
@@ -49,7 +52,7 @@ export const examples: Record<string, (cx: Context) => void> = {
 
   "a union takes the variant that keeps the value"(cx) {
     const Either = t.union(t.object({ a: t.u8(), b: t.u8().nullable() }), t.object({ a: t.u8() }));
-    const cases: [AnyType, unknown][] = [
+    const cases: [type: AnyType, value: unknown][] = [
       [Either, { a: 1 }],
       [t.union(t.timestamp(), t.number()), 5.0004],
       [t.union(t.int(), t.i64()), 2n ** 60n],
@@ -86,6 +89,7 @@ export const examples: Record<string, (cx: Context) => void> = {
   "a default is read as a stored value is"() {
     const given = { list: [1] };
     const Room = t.object({ admins: t.record(t.array(t.u8())).default(given) });
+    // Neither a change of the original nor a change of a read value may reach the default.
     given.list.push(2);
     (read(Room, "{}") as { admins: typeof given }).admins.list.push(3);
     expect(read(Room, "{}"), { admins: record({ list: [1] }) });
@@ -117,6 +121,7 @@ export const examples: Record<string, (cx: Context) => void> = {
 
   "a deletion that fails half way has deleted nothing"(cx) {
     const rows = notes(cx, 3);
+    // Makes the last row unreadable.
     map("notes", t.uint(), t.null()).set(cx, 2, null);
     const before = host.scan("", "", 0, 99);
     expectError(() => rows.deleteRange(cx, {}, 9), /malformed state/);

@@ -1,4 +1,5 @@
-// The checks of the fuzz targets `js_json` and `js_shapes`.
+// The checks of the fuzz targets `js_json` and `js_shapes`, which feed any bytes to the parsers of the runtime.
+// They run inside the probe module (module.ts).
 
 import { t } from "quorate";
 import { type Bytes, host } from "quorate/runtime";
@@ -52,9 +53,17 @@ const TYPES: AnyType[] = [
   t.union(t.object({ kind: t.literal("a"), x: t.u8() }), t.object({ x: t.string(), kind: t.literal("b") })),
 ];
 
-/** Reads bytes as a value and as a key. The runtime may give up, but otherwise must agree with the library. */
+/**
+ * Reads bytes as a value and as a key, with the runtime's functions that end in `As` and with the library. The runtime
+ * may decline, and then returns the fallback. Otherwise it must agree with the library.
+ */
 export function compareShapes(choice: number, bytes: Bytes): void {
-  const { read, write, shape, key } = TYPES[choice % TYPES.length] as AnyType;
+  const type = TYPES[choice % TYPES.length] as AnyType;
+  compareValue(type, bytes);
+  compareKey(type, bytes);
+}
+
+function compareValue({ read, write, shape }: AnyType, bytes: Bytes): void {
   const json = parsed(bytes);
   const value = json === BAD ? BAD : read(json);
   expect(host.fromJsonAs(shape, bytes, value), value);
@@ -63,9 +72,13 @@ export function compareShapes(choice: number, bytes: Bytes): void {
     expect(host.toJsonAs(shape, value, "") ?? written, written, "the JSON");
     expect(read(host.fromJson(written)), value, "the written value");
   }
+}
+
+function compareKey({ shape, key }: AnyType, bytes: Bytes): void {
   if (!key) return;
   const reader = { bytes, at: 0 };
   const start = key.decode(reader);
+  // A key must use up all the bytes.
   const decoded = reader.at === bytes.length ? start : BAD;
   expect(host.fromKeyAs(shape, bytes, 0) ?? decoded, decoded, "the key");
   if (decoded !== BAD)

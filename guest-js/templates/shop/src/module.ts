@@ -19,11 +19,10 @@ import {
 export const HOLD_TIME = 120_000;
 const HOLDS_MAX = 6;
 /** The price of each seat, in cents. */
-const PRICES = new Map<string, number>(
-  [..."ABCDEF"].flatMap((row) =>
-    Array.from({ length: 10 }, (_, at) => [row + (at + 1), row < "C" ? 3800 : 2400]),
-  ),
-);
+const PRICES = new Map<string, number>();
+for (const row of "ABCDEF") {
+  for (let number = 1; number <= 10; number++) PRICES.set(`${row}${number}`, row < "C" ? 3800 : 2400);
+}
 
 export const SeatTaken = defineError("seat-taken", { code: 1, message: "this seat is not free" });
 export const NotHeld = defineError("not-held", { code: 2, message: "you do not hold these seats" });
@@ -57,6 +56,7 @@ const orders = table("orders", sequence("order-ids"), Order).index(
   t.string(),
   (order) => order.buyer,
 );
+/** The cents that were paid since the last report. */
 const takings = item("takings", t.uint());
 
 export const mails = jobs("mails", t.object({ to: t.string(), text: t.string() }), { worker: "worker" });
@@ -85,11 +85,15 @@ function endHold(cx: Context, buyer: string, seat: string): void {
   holdEnds.cancel(cx, seat);
 }
 
+/** Ends the payment of an order, and sells or frees its seats. Only the first outcome counts. */
 function settle(cx: Context, id: number, isPaid: boolean): void {
   if (orders.get(cx, id)?.state !== "paying") return;
   const { seats, email, cents } = orders.patch(cx, id, { state: isPaid ? "paid" : "declined" });
-  for (const seat of seats) isPaid ? taken.set(cx, seat, "sold") : taken.delete(cx, seat);
-  if (!isPaid) return;
+  if (!isPaid) {
+    for (const seat of seats) taken.delete(cx, seat);
+    return;
+  }
+  for (const seat of seats) taken.set(cx, seat, "sold");
   takings.set(cx, (takings.get(cx) ?? 0) + cents);
   mails.submit(cx, { to: email, text: `Your seats are ${seats.join(", ")}.` });
 }
@@ -127,7 +131,8 @@ export default defineModule({
       handler(cx, { seats, card }) {
         if (seats.length === 0) throw new NotHeld();
         for (const seat of seats) endHold(cx, cx.user.id, seat);
-        const [buyer, email] = [cx.user.id, String(cx.user.claims.email ?? cx.user.id)];
+        const buyer = cx.user.id;
+        const email = String(cx.user.claims.email ?? cx.user.id);
         const cents = seats.reduce((sum, seat) => sum + (PRICES.get(seat) ?? 0), 0);
         const order = orders.insert(cx, (id) => ({
           id,

@@ -4,10 +4,11 @@ import { Refusal } from "quorate";
 import { simulate } from "quorate/test";
 import shop, { charges, HOLD_TIME, mails, NotHeld, SeatTaken } from "../src/module.ts";
 
-/** Starts a shop in which Ann holds the seat A1. */
+/** Starts a shop in which Ann holds the seat A1. `state` returns the state of that seat. */
 async function start() {
   const sim = await simulate(shop);
-  const [ann, bob] = [sim.asUser("ann"), sim.asUser("bob")];
+  const ann = sim.asUser("ann");
+  const bob = sim.asUser("bob");
   await ann.call.hold({ seat: "A1" });
   return { sim, ann, bob, state: async () => (await sim.asVisitor().query.seats())[0]?.state };
 }

@@ -12,6 +12,7 @@ const shop = new Shop(QUORATE_URL.split(","), { token: QUORATE_TOKEN });
 
 /** Returns false if the card is declined. A job may run twice, but the provider charges once for each key. */
 async function charge(payment: { card: string }, key: string, signal: AbortSignal): Promise<boolean> {
+  // Without a provider, this only pretends to charge the card, and takes a second.
   if (!PAYMENT_URL) return setTimeout(1000, payment.card !== "declined");
   const headers = {
     authorization: `Bearer ${PAYMENT_KEY}`,
@@ -30,6 +31,7 @@ async function charge(payment: { card: string }, key: string, signal: AbortSigna
 
 /** Takes an event of the provider, such as `{"id":"e1","order":7,"isPaid":true}`. Returns a status. */
 async function receive(request: IncomingMessage, secret: string): Promise<number> {
+  // This also refuses a request that does not state its length.
   if (!(Number(request.headers["content-length"]) < 65_536)) return 413;
   const body = await text(request);
   const expected = createHmac("sha256", secret).update(body).digest();

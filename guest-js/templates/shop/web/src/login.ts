@@ -16,6 +16,7 @@ const provider = VITE_ISSUER
     })
   : undefined;
 
+// After a sign-in, the provider sends the browser back here, with `state` in the address.
 if (provider && new URLSearchParams(location.search).has("state")) {
   await provider.signinCallback().catch(console.error);
   history.replaceState(null, "", page);
@@ -43,6 +44,7 @@ async function forgetUser(): Promise<void> {
 
 let renewal: Promise<unknown> | undefined;
 
+/** Returns the token for a request, or null for a visitor. Renews it if it has expired, or a node has refused it. */
 export async function token(wasRefused: boolean): Promise<string | null> {
   if (!user) return null;
   if (!provider) return `dev:${user}`;

@@ -35,15 +35,16 @@ function Page() {
 function Seats() {
   const { data: seats = [], error: failure } = useLive(shop.live.seats);
   const { data: cart = [] } = useLive(shop.live.cart, user ? undefined : skip);
-  const free = seats.filter((it) => it.state === "free");
+  const free = seats.filter(({ state }) => state === "free");
   const [hold, held] = useCommand(shop.hold);
   const [release, released] = useCommand(shop.release);
+  const inCart = cart.map(({ seat }) => seat);
   // A click shows at once. The command resolves when `cart` has it too, so nothing flickers.
-  const [mine, setMine] = useOptimistic(cart.map((it) => it.seat));
+  const [mine, setMine] = useOptimistic(inCart);
   const toggle = (seat: string) =>
     startTransition(async () => {
       const isMine = mine.includes(seat);
-      setMine((old) => (isMine ? old.filter((it) => it !== seat) : [...old, seat]));
+      setMine((old) => (isMine ? old.filter((other) => other !== seat) : [...old, seat]));
       // `Problem` shows the error.
       await (isMine ? release : hold)({ seat }).catch(() => {});
     });
@@ -60,7 +61,7 @@ function Seats() {
             className={state}
             title={`${euros(cents)}, ${state}`}
             aria-pressed={mine.includes(seat)}
-            disabled={state !== "free" && ![...mine, ...cart.map((it) => it.seat)].includes(seat)}
+            disabled={state !== "free" && !mine.includes(seat) && !inCart.includes(seat)}
             onClick={user ? () => toggle(seat) : signIn}
           >
             {seat}
@@ -81,8 +82,8 @@ function Cart() {
   const { data: all = [] } = useLive(shop.live.seats);
   const { data: cart = [] } = useLive(shop.live.cart, user ? undefined : skip);
   const [buy, { isPending, error }] = useCommand(shop.buy);
-  const seats = cart.map((it) => it.seat);
-  const price = (seat: string) => all.find((it) => it.seat === seat)?.cents ?? 0;
+  const seats = cart.map(({ seat }) => seat);
+  const price = (seat: string) => all.find((offer) => offer.seat === seat)?.cents ?? 0;
   return (
     <section>
       <h2>Your seats</h2>

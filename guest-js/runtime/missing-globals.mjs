@@ -1,0 +1,133 @@
+// Warns where a module's code uses something that Node.js has and a module lacks, such as `fetch`.
+//
+// This searches the marked bundle, in which each missing global has the prefix `quorate$global$` (globals.mjs).
+// A use is only a warning, because that code may never run.
+
+import { SourceMap } from "node:module";
+import { ABSENT, SUPPLIED } from "./globals.mjs";
+import { originOf, packageOf, warn } from "./project.mjs";
+
+const NO_LOCALES = "it has no locales or time zones; the package moment-timezone formats a time in a zone";
+const ADVICE = [
+  { names: /^(fetch|WebSocket)$/, text: "it has no network; submit a job" },
+  { names: /^set(Timeout|Interval|Immediate)$/, text: "it cannot wait; declare `timers`" },
+  {
+    names: /^crypto$/,
+    text: "its random numbers are not secret; use `cx.uuid()` for an id, and let a client make secrets",
+  },
+  { names: /^Buffer$/, text: "use Uint8Array, TextEncoder, atob and btoa" },
+  { names: /^(Intl|toLocale.*)$/, text: NO_LOCALES },
+  {
+    names: /^localeCompare$/,
+    text: "it compares only ASCII, and traps for other text; `<` compares any text",
+  },
+];
+
+const USE_PATTERNS = [
+  // `fetch` or `typeof fetch`
+  String.raw`(?<typeOf>typeof )?quorate\$global\$(?<marked>\w+)`,
+  // `globalThis.fetch`, perhaps followed by a call or a member
+  String.raw`\bglobalThis\.(?<property>${ABSENT.join("|")})\b(?<access>[.(])?`,
+  // A method that needs a locale
+  String.raw`(?<=\.)(toLocale\w*String|localeCompare)(?=\()`,
+  // A method that the library's `console` lacks
+  String.raw`\bconsole\.(?!(log|info|warn|error|debug|trace)\b)\w+(?=\()`,
+  // `RegExp.$1`
+  String.raw`\bRegExp\.\$\d`,
+];
+const USE = new RegExp(USE_PATTERNS.join("|"), "g");
+
+/** Packages look for the global object under these names. */
+const GLOBAL_OBJECT_NAMES = ["self", "window", "global"];
+
+/**
+ * @typedef {object} Use
+ * @property {string} name
+ * @property {string} file The source file.
+ * @property {number} line The line in that file, from 1.
+ * @property {boolean} isGlobal False for a method or property, such as `toLocaleString`.
+ * @property {boolean} isFeatureTest True if the code only checks whether the name exists.
+ */
+
+/**
+ * Prints one warning for each line of the author's code, and one for each package. A file that tests for a name is
+ * trusted to work without it.
+ *
+ * @param {string} markedCode
+ * @param {string} sourceMap
+ */
+export function warnOfMissing(markedCode, sourceMap) {
+  const uses = findUses(markedCode, sourceMap);
+  /** @param {Use} use */
+  const fileAndName = ({ file, name }) => `${file} ${name}`;
+  const tested = new Set(uses.filter((use) => use.isFeatureTest).map(fileAndName));
+
+  /** @type {Map<string, Set<string>>} */
+  const namesByLocation = new Map();
+  for (const use of uses) {
+    if (tested.has(fileAndName(use)) || !isReported(use)) continue;
+    const location = locationOf(use);
+    const names = namesByLocation.get(location) ?? new Set();
+    names.add(use.name);
+    namesByLocation.set(location, names);
+  }
+  for (const [location, names] of namesByLocation) warn(warningText(location, [...names]));
+}
+
+/** @param {Use} use */
+function isReported({ file, name, isGlobal }) {
+  const origin = originOf(file);
+  if (origin === "package") return isGlobal && !GLOBAL_OBJECT_NAMES.includes(name);
+  return origin === "author";
+}
+
+/** @param {Use} use */
+function locationOf({ file, line }) {
+  return originOf(file) === "package" ? `a part of the package ${packageOf(file)}` : `${file}:${line}`;
+}
+
+/**
+ * @param {string} location
+ * @param {string[]} names
+ */
+function warningText(location, names) {
+  const problem = `${location} uses ${names.join(", ")}, which a module lacks`;
+  const advice = ADVICE.find((candidate) => names.some((name) => candidate.names.test(name)));
+  return advice ? `${problem}: ${advice.text}` : problem;
+}
+
+/**
+ * @param {string} markedCode
+ * @param {string} sourceMap
+ * @returns {Use[]}
+ */
+function findUses(markedCode, sourceMap) {
+  const bundleLines = markedCode.split("\n");
+  const uses = [];
+  let parsedMap;
+  for (const [row, text] of bundleLines.entries()) {
+    for (const match of text.matchAll(USE)) {
+      const { typeOf, marked, property, access } = match.groups ?? {};
+      const globalName = marked ?? property;
+      const name = globalName ?? match[0];
+      if (SUPPLIED.includes(name)) continue;
+
+      parsedMap ??= new SourceMap(JSON.parse(sourceMap));
+      const source = parsedMap.findEntry(row, match.index);
+      if (!("originalSource" in source)) continue;
+      const file = source.originalSource;
+
+      // Code tests for a global with `typeof`, by only reading it from `globalThis`, or in a package with `try`.
+      const isOnlyRead = property !== undefined && access === undefined;
+      const isTried = originOf(file) === "package" && /\btry \{$/.test(bundleLines[row - 1] ?? "");
+      uses.push({
+        name,
+        file,
+        line: source.originalLine + 1,
+        isGlobal: globalName !== undefined,
+        isFeatureTest: typeOf !== undefined || isOnlyRead || isTried,
+      });
+    }
+  }
+  return uses;
+}

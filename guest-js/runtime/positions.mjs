@@ -1,0 +1,101 @@
+// Converts the source map of a bundle to the table with which a module finds the source line of an exception.
+// src/exceptions.c reads the table. It is a part of every module, so consecutive lines share one row.
+
+import { originOf } from "./project.mjs";
+
+/** In the order of src/exceptions.c. */
+const ORIGINS = ["author", "library", "package"];
+const BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+
+/** @typedef {{ sources: string[], mappings: string }} SourceMap */
+
+/**
+ * A row of the table. It applies up to the next row. Lines and columns count from 1.
+ *
+ * @typedef {object} Position
+ * @property {number} line The line in the bundle.
+ * @property {number} column The column in the bundle, or 0 for the start of the line.
+ * @property {number} sourceLine 0 for code that esbuild has generated.
+ * @property {number} name The offset of the source file's name in the list of names.
+ * @property {number} origin An index of `ORIGINS`.
+ */
+
+/**
+ * Returns the table, the number of its rows, and the names of the files, each followed by a zero byte.
+ *
+ * @param {SourceMap} sourceMap
+ */
+export function positionTable({ sources, mappings }) {
+  let names = Buffer.alloc(0);
+  const files = [];
+  for (const path of sources) {
+    files.push({ name: names.length, origin: ORIGINS.indexOf(originOf(path)) });
+    names = Buffer.concat([names, Buffer.from(`${path}\0`)]);
+  }
+  /** @type {Position[]} */
+  const rows = [];
+  for (const position of decodeMappings(mappings, files)) {
+    if (!continues(rows.at(-1), position)) rows.push(position);
+  }
+  const numbers = rows.flatMap((row) => [row.line, row.column, row.sourceLine, row.name, row.origin]);
+  return { table: new Uint8Array(Uint32Array.from(numbers).buffer), count: rows.length, names };
+}
+
+/**
+ * Returns true if `position` follows from the row `last`, so that it needs no row of its own.
+ *
+ * @param {Position | undefined} last
+ * @param {Position} position
+ */
+function continues(last, position) {
+  if (!last || last.sourceLine === 0) return position.sourceLine === 0;
+  const expectedLine = last.sourceLine + (position.line - last.line);
+  return position.sourceLine === expectedLine && position.name === last.name;
+}
+
+/**
+ * In `mappings`, semicolons separate the lines of the bundle, and commas the segments of a line. Each number of a
+ * segment is the difference from the previous segment.
+ *
+ * @param {string} mappings
+ * @param {{ name: number, origin: number }[]} files
+ * @returns {Generator<Position>}
+ */
+function* decodeMappings(mappings, files) {
+  let file = 0;
+  let sourceLine = 1;
+  for (const [index, segments] of mappings.split(";").entries()) {
+    const line = index + 1;
+    let column = 1;
+    let hasSource = false;
+    for (const segment of segments.split(",")) {
+      const [columnStep = 0, fileStep, lineStep] = decodeSegment(segment);
+      column += columnStep;
+      if (fileStep === undefined) continue;
+      file += fileStep;
+      sourceLine += lineStep;
+      // The first segment also covers the indentation.
+      yield { line, column: hasSource ? column : 0, sourceLine, ...files[file] };
+      hasSource = true;
+    }
+    if (!hasSource) yield { line, column: 0, sourceLine: 0, name: 0, origin: 0 };
+  }
+}
+
+/** Decodes base64 VLQ: five bits in each digit, a sixth if more follow, and the sign last. @param {string} segment */
+function decodeSegment(segment) {
+  const numbers = [];
+  let value = 0;
+  let shift = 0;
+  for (const character of segment) {
+    const digit = BASE64.indexOf(character);
+    value |= (digit & 31) << shift;
+    shift += 5;
+    if (digit < 32) {
+      numbers.push(value & 1 ? -(value >> 1) : value >> 1);
+      value = 0;
+      shift = 0;
+    }
+  }
+  return numbers;
+}

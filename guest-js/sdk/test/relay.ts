@@ -1,0 +1,105 @@
+// One round of a relay in a test: it carries a batch of messages from a sender to a receiver, and the receipt back
+// (docs/internals/module-abi.md, "Messages").
+//
+// A round sends nothing itself. It is a generator that yields each request, and gets the result or the error back.
+// So `Services` can interleave rounds, and lose, repeat or delay any request.
+
+import { Refusal } from "../errors.ts";
+import type { Pair, Peer } from "../messages/records.ts";
+import type { Place } from "../place.ts";
+import type { Simulation } from "../test.ts";
+import { Trap } from "./failures.ts";
+import { parse, stringify } from "./json.ts";
+
+/** The most messages that one request handles. */
+const LIMIT = 100;
+
+/** A partition of a service. */
+export interface Cluster {
+  readonly place: Place;
+  readonly simulation: Pick<Simulation<never, never>, "send" | "advance">;
+}
+
+/** A call of the reserved command or query `quorate.NAME`. */
+export interface Request {
+  to: Cluster;
+  step: "call" | "query";
+  name: string;
+  args: unknown;
+}
+
+export type Round<Result = void> = Generator<Request, Result, unknown>;
+
+interface Batch {
+  pair: Pair;
+  messages: unknown[];
+}
+
+export const command = (to: Cluster, name: string, args: unknown): Request => ({
+  to,
+  step: "call",
+  name,
+  args,
+});
+export const query = (to: Cluster, name: string, args: unknown): Request => ({
+  to,
+  step: "query",
+  name,
+  args,
+});
+
+/** Returns the result of a request. The module's refusal or trap is returned too, not thrown. */
+export async function send({ to, step, name, args }: Request): Promise<unknown> {
+  try {
+    return parse(await to.simulation.send(step, stringify({ [`quorate.${name}`]: args })));
+  } catch (error) {
+    if (error instanceof Refusal || error instanceof Trap) return error;
+    throw error;
+  }
+}
+
+/** Runs a round for the messages from `sender` to one partition. `clusters` are those of all services. */
+export function* round(sender: Cluster, { service, partition }: Peer, clusters: readonly Cluster[]): Round {
+  const name = service === "self" ? sender.place.service : service;
+  const receivers = clusters.filter(({ place }) => place.service === name);
+  const receiver = receivers[partition - 1];
+
+  const answer = yield query(sender, "batch", { service, partition, limit: LIMIT });
+  if (answer instanceof Error) throw answer;
+  const batch = answer as Batch;
+  const report = { service, partition, after: batch.pair.done, limit: LIMIT };
+
+  let outcome: unknown;
+  if (receiver) {
+    outcome = yield* deliver(sender, receiver, batch);
+    if (!(outcome instanceof Error))
+      outcome = yield* acknowledge(sender, { ...report, ...(outcome as object) });
+  } else if (receivers.length > 0) {
+    // The messages have no partition yet, because the sender does not know how many there are.
+    outcome = yield command(sender, "route", { service, count: receivers.length, limit: LIMIT });
+  } else {
+    outcome = new Error(`the test has no service ${name}`);
+  }
+  // An acknowledgement without a receipt only records why the pair has stopped.
+  if (outcome instanceof Error) {
+    yield command(sender, "acknowledge", { ...report, receipt: null, stopped: outcome.message });
+  }
+}
+
+/** Returns the receiver's response, which has the receipt, or its error. */
+function* deliver(sender: Cluster, receiver: Cluster, { pair, messages }: Batch): Round<unknown> {
+  const service = pair.service === "self" ? "self" : sender.place.service;
+  const from = { service, partition: sender.place.partition };
+  const delivery = { from, to: receiver.place, after: pair.done, skip: pair.skip, return: pair.return };
+  const outcome = yield command(receiver, "deliver", { ...delivery, messages });
+  if (!(outcome instanceof Trap)) return outcome;
+  // A trap undoes the whole batch, but the messages before the one that traps must arrive.
+  return yield command(receiver, "deliver", { ...delivery, messages: messages.slice(0, 1) });
+}
+
+/** Hands a receipt to the sender. If a handler of refusals traps, tries again with only the first message. */
+function* acknowledge(sender: Cluster, acknowledgement: object): Round<unknown> {
+  const outcome = yield command(sender, "acknowledge", acknowledgement);
+  if (!(outcome instanceof Trap)) return outcome;
+  return yield command(sender, "acknowledge", { ...acknowledgement, limit: 1 });
+}
