@@ -1,4 +1,8 @@
 //! Encoding of payloads and stored values.
+//!
+//! serde can silently change a value: JSON writes NaN as `null`, rounds long numbers, and ignores
+//! unknown fields. So the codecs check that a stored value reads back as it was written
+//! ([`inspector`]), and that an argument arrives as it was sent ([`numbers`], [`dropped_fields`]).
 
 pub(crate) mod dropped_fields;
 mod inspector;
@@ -111,7 +115,7 @@ pub trait CodecName {
 /// JSON codec, for any type that serde supports. Struct fields keep the order of their declaration.
 ///
 /// JSON has no NaN or infinity, so they are [`Error::NOT_ENCODABLE`]. Collections also refuse a value that would be
-/// read as another one, such as `Some(None)`, or that has more than 100 levels.
+/// read back as a different one, such as `Some(None)`, or that has more than 100 levels.
 ///
 /// ```
 /// use quorate_guest::{Codec, Json};
@@ -147,10 +151,14 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn __encode_call(value: &T) -> Result<Vec<u8>> {
         let json = to_json(value)?;
-        // Only options are compared: a module may refuse or tidy its arguments when it decodes them.
-        let sent = count_options(value, Format::Json).unwrap_or(0);
-        let received = || count_options(&from_json::<T>(&json).ok()?, Format::Json).ok();
-        if sent > 0 && received().is_some_and(|received| received < sent) {
+        // Only the `Some`s are counted: a module may refuse or normalise its arguments when it
+        // decodes them, so the values need not be equal.
+        let options_sent = count_options(value, Format::Json).unwrap_or(0);
+        if options_sent > 0
+            && let Ok(received) = from_json::<T>(&json)
+            && let Ok(options_received) = count_options(&received, Format::Json)
+            && options_received < options_sent
+        {
             return Err(not_json(&"a `Some` of `None`, `()` or null would arrive as `None`"));
         }
         Ok(json)
@@ -276,7 +284,8 @@ pub(crate) fn check_finite<T: Serialize>(value: &T) -> serde_json::Result<u64> {
     count_options(value, Format::Json).map_err(serde::ser::Error::custom)
 }
 
-/// As [`Codec::__encode_stored`]. `W` is `R`, or a borrowed form of it.
+/// Encodes a value that is to be stored, and also returns it as it will be read. The written type
+/// `W` is `R`, or a borrowed form of it.
 pub(crate) fn to_stored_json<W, R>(value: &W) -> Result<(Vec<u8>, R)>
 where
     W: Serialize,
@@ -298,7 +307,7 @@ fn read_back<W: Serialize, R: Serialize>(
     if fingerprint(&read, format).ok() == Some(expected) {
         return Ok(read);
     }
-    let text = "it would be read as another value. Look for a `Some` of `None`, `()` or null, an untagged \
+    let text = "it would be read as a different value. Look for a `Some` of `None`, `()` or null, an untagged \
                 enum, or a field that `Deserialize` skips or changes";
     Err(Error::reserved(Error::NOT_ENCODABLE, text))
 }

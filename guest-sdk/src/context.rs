@@ -9,7 +9,7 @@ use crate::codec::Codec;
 use crate::error::{Error, Result};
 use crate::host::{Host, LOG_BYTES_MAX, Level};
 use crate::module::Module;
-use crate::random::Random;
+use crate::random::{OwnPartition, Random};
 use crate::session::{SessionId, Timestamp};
 use crate::store::declaration::{Declaration, assert_listed, assert_name_listed};
 use crate::store::migration::Conversions;
@@ -20,20 +20,22 @@ use crate::wire::{self, Header};
 pub struct ReadContext<'a> {
     host: &'a dyn Host,
     header: Header,
-    /// True for the part of a [`Context`].
+    /// True if this is the reading part of a [`Context`], and false in a query.
     may_write: bool,
-    /// Panics for a handle that the module does not list. Only a strict `#[module]` must list them all.
+    /// Checks that a collection is in the module's list before it is used. Only a strict `#[module]`
+    /// must list them all.
     assert_listed: Option<fn(&Declaration)>,
 }
 
 impl<'a> ReadContext<'a> {
     pub(crate) fn new<M: Module>(host: &'a dyn Host, header: Header) -> Self {
-        let assert_listed =
-            M::__DEFINITION.filter(|_| M::__IS_STRICT).map(|_| assert_listed::<M> as _);
+        let must_list_all = M::__IS_STRICT && M::__DEFINITION.is_some();
+        let assert_listed: Option<fn(&Declaration)> =
+            if must_list_all { Some(assert_listed::<M>) } else { None };
         Self { host, header, may_write: false, assert_listed }
     }
 
-    /// Returns the store for a use of this handle.
+    /// Returns the store, for an access to the collection `handle`.
     ///
     /// # Panics
     /// If the module must list the handle, and does not.
@@ -44,13 +46,14 @@ impl<'a> ReadContext<'a> {
         self.store()
     }
 
+    /// Returns true if the module must list each collection and timer that it uses.
     pub(crate) fn needs_listed(&self) -> bool {
         self.assert_listed.is_some()
     }
 
     /// Returns the host, unless this is a query.
     pub(crate) fn writable_host(&self) -> Option<&'a dyn Host> {
-        self.may_write.then_some(self.host)
+        if self.may_write { Some(self.host) } else { None }
     }
 
     /// Returns the session that this call belongs to.
@@ -197,7 +200,8 @@ impl<'a, M: Module> Context<'a, M> {
         self.read.assert_listed = None;
     }
 
-    /// Panics if `#[module]` lacks a collection that gets a value, also if it is not strict.
+    /// Panics if a value is written to a collection that `#[module]` does not list. This check also
+    /// applies to modules that are not strict.
     pub(crate) fn assert_may_fill(&self, handle: &Declaration) {
         if const { M::__DEFINITION.is_some() } && !self.allows_unlisted {
             assert_name_listed::<M>(handle);
@@ -230,8 +234,10 @@ impl<'a, M: Module> Context<'a, M> {
     /// others.
     pub fn random(&mut self) -> &mut Random {
         if const { M::__MESSAGING.is_some() } && self.random.partition.is_none() {
-            let place = self.place().ok().flatten();
-            self.random.partition = Some(place.map_or((1, 1), |it| (it.partition, it.count)));
+            self.random.partition = Some(match self.place() {
+                Ok(Some(place)) => OwnPartition { number: place.partition, count: place.count },
+                Ok(None) | Err(_) => OwnPartition { number: 1, count: 1 },
+            });
         }
         &mut self.random
     }

@@ -1,5 +1,5 @@
-//! Implementation of the module's exports: decodes the input, calls the module, encodes the
-//! outcome.
+//! The entry point of every call from the host into a module. It decodes the input, calls the
+//! author's code or the library's, and encodes the outcome (docs/internals/module-abi.md).
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -87,7 +87,7 @@ fn user_operation<M: UserModule>(
         (Export::UserCommand, Call::Command { payload }) => {
             let (user, payload) = wire::split_user(payload).expect(AS_IN_ABI);
             let user = user.ok_or_else(Error::forbidden)?;
-            if typed_jobs::untag::<M>(payload).is_some() || messages::is_reserved::<M>(payload) {
+            if is_reserved_command::<M>(payload) {
                 return Err(Error::forbidden());
             }
             let command = decode::<M, M::Command>("command", payload)?;
@@ -118,33 +118,14 @@ fn operation<M: Module>(
     call: Call<'_>,
 ) -> Result<Returned> {
     if let (Export::Query, Call::Query { payload }) = (export, &call) {
-        if let Some(module) = M::__MESSAGING
-            && messages::is_reserved::<M>(payload)
-        {
-            let cx = &ReadContext::new::<M>(host, header);
-            return messages::query(cx, module.relay, payload).map(Returned::Response);
-        }
-        let query = decode::<M, M::Query>("query", payload)?;
-        let answer =
-            M::query(&ReadContext::new::<M>(host, header), query).map_err(for_client::<M>)?;
-        return encode::<M, M::Answer>(&answer).map(Returned::Response);
+        let cx = &ReadContext::new::<M>(host, header);
+        return query::<M>(cx, payload).map(Returned::Response);
     }
     let session = header.session;
     let cx = &mut Context::<M>::new(host, header);
     match (export, call, session) {
         (Export::Apply, Call::Command { payload }, _) => {
-            if let Some((jobs, report)) = typed_jobs::untag::<M>(payload) {
-                jobs.take_report(cx, report).map_err(for_client::<M>)?;
-                return Ok(Returned::Response(b"null".to_vec()));
-            }
-            if let Some(module) = M::__MESSAGING
-                && messages::is_reserved::<M>(payload)
-            {
-                return messages::command(cx, &module, payload).map(Returned::Response);
-            }
-            let command = decode::<M, M::Command>("command", payload)?;
-            let response = M::command(cx, command).map_err(for_client::<M>)?;
-            return encode::<M, M::Response>(&response).map(Returned::Response);
+            return command(cx, payload).map(Returned::Response);
         }
         (Export::Apply, Call::SessionCreated { capabilities }, Some(session)) => {
             session_hooks::begin(cx, session, &capabilities)?;
@@ -159,7 +140,8 @@ fn operation<M: Module>(
         }
         (Export::Apply, Call::Timer { due, key, payload }, _) => {
             let timer = Timer { key, due, payload };
-            if !session_hooks::timer(cx, &timer)? {
+            let is_for_library = session_hooks::timer(cx, &timer)?;
+            if !is_for_library {
                 M::timer(cx, timer)?;
             }
         }
@@ -213,8 +195,39 @@ fn operation<M: Module>(
     Ok(Returned::Response(Vec::new()))
 }
 
-/// Puts the name and the fields of an error into its payload. Hooks do not, because nodes show their errors as
-/// text.
+fn command<M: Module>(cx: &mut Context<'_, M>, payload: &[u8]) -> Result<Vec<u8>> {
+    if let Some(report) = typed_jobs::untag::<M>(payload) {
+        report.jobs.take_report(cx, report.content).map_err(for_client::<M>)?;
+        return Ok(b"null".to_vec());
+    }
+    if let Some(messaging) = M::__MESSAGING
+        && messages::is_reserved::<M>(payload)
+    {
+        return messages::command(cx, &messaging, payload);
+    }
+    let command = decode::<M, M::Command>("command", payload)?;
+    let response = M::command(cx, command).map_err(for_client::<M>)?;
+    encode::<M, M::Response>(&response)
+}
+
+fn query<M: Module>(cx: &ReadContext<'_>, payload: &[u8]) -> Result<Vec<u8>> {
+    if let Some(messaging) = M::__MESSAGING
+        && messages::is_reserved::<M>(payload)
+    {
+        return messages::query(cx, messaging.relay, payload);
+    }
+    let query = decode::<M, M::Query>("query", payload)?;
+    let answer = M::query(cx, query).map_err(for_client::<M>)?;
+    encode::<M, M::Answer>(&answer)
+}
+
+/// Returns true for a worker's report or a reserved command, which the library handles itself.
+fn is_reserved_command<M: Module>(payload: &[u8]) -> bool {
+    typed_jobs::untag::<M>(payload).is_some() || messages::is_reserved::<M>(payload)
+}
+
+/// Puts the name and the fields of an error into its payload. The errors of hooks stay as they are,
+/// because nodes show them as text.
 fn for_client<M: Module>(error: Error) -> Error {
     checks::error_is_listed::<M>(&error);
     Error::reserved(error.code(), error.into_payload())
@@ -258,25 +271,47 @@ enum Direction {
     ToJson,
 }
 
+/// The kinds of payloads, as the host names them in a conversion.
+mod payload_kind {
+    pub(super) const COMMAND: u8 = 1;
+    pub(super) const RESPONSE: u8 = 2;
+    pub(super) const QUERY: u8 = 3;
+    pub(super) const ANSWER: u8 = 4;
+    pub(super) const REQUEST: u8 = 5;
+    pub(super) const ERROR: u8 = 6;
+    /// Not a payload: `quorate module build` asks for the schema this way.
+    #[cfg(feature = "schema")]
+    pub(super) const SCHEMA: u8 = 7;
+}
+
 /// Converts a payload to or from JSON. The first byte of `input` is the kind of the payload.
 fn convert<M: Module>(input: &[u8], direction: Direction) -> Result<Vec<u8>> {
+    use payload_kind::{ANSWER, COMMAND, ERROR, QUERY, REQUEST, RESPONSE};
+
     let (kind, bytes) = input.split_first().expect("the host names a kind of payload");
-    match kind {
-        1 | 5 if typed_jobs::untag::<M>(bytes).is_some() => codec::from_json(bytes)
-            .map(|_: IgnoredAny| bytes.to_vec())
-            .map_err(|malformed| Error::malformed_payload("job", &malformed)),
-        1 | 3 if messages::is_reserved::<M>(bytes) => codec::from_json(bytes)
-            .map(|_: IgnoredAny| bytes.to_vec())
-            .map_err(|malformed| Error::malformed_payload("call", &malformed)),
-        1 => convert_as::<M, M::Command>("command", bytes, direction),
-        2 => convert_as::<M, M::Response>("response", bytes, direction),
-        3 => convert_as::<M, M::Query>("query", bytes, direction),
-        4 => convert_as::<M, M::Answer>("answer", bytes, direction),
-        5 => convert_as::<M, M::Request>("request", bytes, direction),
-        6 => convert_error(bytes, direction),
+    match *kind {
+        COMMAND | REQUEST if typed_jobs::untag::<M>(bytes).is_some() => keep_json("job", bytes),
+        COMMAND | QUERY if messages::is_reserved::<M>(bytes) => keep_json("call", bytes),
+        COMMAND => convert_as::<M, M::Command>("command", bytes, direction),
+        RESPONSE => convert_as::<M, M::Response>("response", bytes, direction),
+        QUERY => convert_as::<M, M::Query>("query", bytes, direction),
+        ANSWER => convert_as::<M, M::Answer>("answer", bytes, direction),
+        REQUEST => convert_as::<M, M::Request>("request", bytes, direction),
+        ERROR => convert_error(bytes, direction),
         #[cfg(feature = "schema")]
-        7 => checks::check_module::<M>().and_then(|()| codec::to_json(&crate::schema::of::<M>())),
+        payload_kind::SCHEMA => {
+            checks::check_module::<M>()?;
+            codec::to_json(&crate::schema::of::<M>())
+        }
         kind => panic!("the host asked for a payload of unknown kind {kind}"),
+    }
+}
+
+/// The library's own payloads are always JSON, so their conversion only checks the syntax.
+fn keep_json(what: &str, bytes: &[u8]) -> Result<Vec<u8>> {
+    match codec::from_json::<IgnoredAny>(bytes) {
+        Ok(_) => Ok(bytes.to_vec()),
+        Err(malformed) => Err(Error::malformed_payload(what, &malformed)),
     }
 }
 

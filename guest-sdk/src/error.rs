@@ -64,11 +64,11 @@ impl Error {
     pub const OUTBOX_FULL: u32 = 0xffff_000f;
     /// An operator has returned the message to its sender. It had no effect on the receiver.
     pub const RETURNED: u32 = 0xffff_0010;
-    /// The cluster has another [`Place`](crate::Place), or has data that cannot become a partition.
+    /// The cluster has a different [`Place`](crate::Place), or has data that cannot become a partition.
     pub const WRONG_PLACE: u32 = 0xffff_0011;
     /// An operator's command does not fit the state of the messages between two partitions.
     pub const WRONG_PAIR_STATE: u32 = 0xffff_0012;
-    /// The new module needs the end of the background work on a table. A deployment waits for that by itself.
+    /// The new module cannot start until the background work on a table has finished. A deployment waits for that.
     pub const WORK_PENDING: u32 = 0xffff_0013;
     /// The module has passed on an error of another type; see [`Error::other`].
     pub const OTHER: u32 = 0xffff_0014;

@@ -51,7 +51,7 @@ pub struct Function {
     pub is_open: bool,
     /// True if visitors and all users may call the query.
     pub is_public: bool,
-    /// The index of the parameter with the key, and the fields that lead to the key in it, with dots between them.
+    /// The partition key: the index of its parameter, and its field path in that parameter.
     pub key: Option<(usize, &'static str)>,
     /// The doc comment.
     pub description: &'static str,

@@ -106,6 +106,7 @@ impl<const N: usize> Writer<N> {
         writer.byte(b'0' + (number % 10) as u8)
     }
 
+    /// Writes a JSON array with `numbers`, followed by those in the range `further`.
     const fn list(mut self, numbers: &[u32], further: Range<u32>) -> Self {
         self = self.byte(b'[');
         let mut at = 0;

@@ -1,6 +1,12 @@
 //! Messages between services and partitions (docs/internals/module-abi.md, "Messages").
 //!
-//! This file passes the reserved calls to the sender's side, [`pairs`], and to the receiver's side, [`inbox`].
+//! Clusters never call each other. The sender stores each message in its own data. A separate
+//! process, the *relay*, reads it there, delivers it, and reports the result to the sender. For
+//! this, the relay uses *reserved* commands and queries, whose names begin with `quorate.`. The
+//! library handles them, so the module's author never sees them.
+//!
+//! This file recognises the reserved calls, and passes them to the sender's side, [`pairs`], or to
+//! the receiver's side, [`inbox`]. [`protocol`] has their types, and explains the terms.
 
 pub(crate) mod inbox;
 pub(crate) mod pairs;
@@ -22,10 +28,11 @@ use crate::functions::{ValueType, Values};
 use crate::module::Module;
 use crate::place;
 
-/// Maximum length of the error of a refusal, and of the reason of a stop, in bytes.
+/// Maximum length of a stored error or reason for a stop, in bytes.
 const TEXT_BYTES_MAX: usize = 1024;
 
-/// The tables of a module that has keys, messages or outboxes. Other modules contain no code for these.
+/// The handlers that `#[module]` has found in a module with partition keys, messages or outboxes.
+/// Other modules contain no code for messages.
 #[derive(Debug)]
 pub struct Messaging<M: 'static> {
     /// The name of the only authenticated client that may carry messages.
@@ -41,7 +48,7 @@ pub struct Messaging<M: 'static> {
 pub struct MessageType {
     /// The name of the message. For an outbox, the service and a slash come first.
     pub name: &'static str,
-    /// The fields that lead to the key, with dots between them.
+    /// The field path of the partition key in the body, such as `order.id`.
     pub key: Option<&'static str>,
     /// The type of the body.
     pub ty: ValueType,
@@ -69,19 +76,23 @@ pub struct RefusalHandler<M> {
     pub run: fn(&mut Context<'_, M>, Values, Error) -> Result<()>,
 }
 
-/// Returns true if a command or query is one for this library.
+/// Returns true if a command or query has the form `{"quorate.NAME":...}`.
 pub(crate) fn is_reserved<M: Module>(payload: &[u8]) -> bool {
-    let is_used = const { M::__MESSAGING.is_some() };
-    let name = || payload.trim_ascii_start().strip_prefix(b"{").map(<[u8]>::trim_ascii_start);
-    is_used && name().is_some_and(|name| name.starts_with(b"\"quorate."))
+    if const { M::__MESSAGING.is_none() } {
+        return false;
+    }
+    let Some(fields) = payload.trim_ascii_start().strip_prefix(b"{") else { return false };
+    fields.trim_ascii_start().starts_with(b"\"quorate.")
 }
 
-/// Returns true if a stored key is one of the library's own.
+/// Returns true if a stored key belongs to the records of the place or of the messages.
 pub(crate) fn is_own_key<M: Module>(key: &[u8]) -> bool {
-    let is_used = const { M::__MESSAGING.is_some() };
+    if const { M::__MESSAGING.is_none() } {
+        return false;
+    }
+    let Some(rest) = key.strip_prefix(b"quorate.") else { return false };
     let names = ["place\0", "unused\0", "pairs\0", "queue\0", "inbox\0"];
-    let is_own = |rest: &[u8]| names.iter().any(|name| rest.starts_with(name.as_bytes()));
-    is_used && key.strip_prefix(b"quorate.").is_some_and(is_own)
+    names.iter().any(|name| rest.starts_with(name.as_bytes()))
 }
 
 /// Runs a reserved command.
@@ -96,12 +107,15 @@ pub(crate) fn command<M: Module>(
         check_relay(cx, module.relay)?;
     }
     let pair = match command {
-        Command::Place(place) => return place::set(cx, &place).and_then(|()| to_json(&())),
+        Command::Place(place) => {
+            place::set(cx, &place)?;
+            return to_json(&());
+        }
         Command::Deliver(batch) => return to_json(&inbox::deliver(cx, module.handlers, &batch)?),
         Command::Route(route) => pairs::route(cx, &route),
         Command::Acknowledge(report) => pairs::acknowledge(cx, module.outboxes, report),
-        Command::Skip(first) => pairs::give_up(cx, module.outboxes, &first, Verdict::Skip),
-        Command::Return(first) => pairs::give_up(cx, module.outboxes, &first, Verdict::Return),
+        Command::Skip(order) => pairs::give_up(cx, module.outboxes, &order, Verdict::Skip),
+        Command::Return(order) => pairs::give_up(cx, module.outboxes, &order, Verdict::Return),
         Command::Resume(to) => pairs::resume(cx, &to),
     };
     to_json(&pair?)
@@ -126,6 +140,7 @@ fn decode<T: DeserializeOwned>(what: &str, payload: &[u8]) -> Result<T> {
     from_json(payload).map_err(|malformed| Error::malformed_payload(what, &malformed))
 }
 
+/// Fails if the caller is authenticated, and is not the relay.
 fn check_relay(cx: &ReadContext<'_>, relay: &str) -> Result<()> {
     if cx.caller().is_none_or(|client| client == relay) {
         return Ok(());
@@ -138,6 +153,7 @@ fn shortened(mut text: String) -> String {
     text
 }
 
+/// The error with which a message comes back if an operator has returned it.
 fn returned() -> Error {
     Error::reserved(Error::RETURNED, "an operator has returned the message")
 }

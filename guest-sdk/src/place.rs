@@ -1,4 +1,13 @@
-//! The place of a cluster in its service, and the partition of a key (docs/internals/module-abi.md, "Partitions").
+//! The place of a cluster in its service, and the partition of a key (docs/internals/module-abi.md,
+//! "Partitions").
+//!
+//! A service can be split into partitions, each of which is a Raft cluster of its own. A hash of the
+//! *partition key* of a call selects the partition. Each cluster stores its [`Place`], so that it can
+//! refuse keys that belong elsewhere.
+//!
+//! The place is stored once, at the installation or later by the command `quorate.place`. A cluster
+//! without a place owns all keys. Once it has written data under that assumption, it cannot become
+//! one of several partitions. A marker, [`UNUSED_KEY`], exists until this happens.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +24,7 @@ use crate::module::Module;
 
 /// Stored key of the [`Place`], whose value is JSON.
 pub const PLACE_KEY: &[u8] = b"quorate.place\0";
-/// Exists from the installation until the data depends on the number of partitions.
+/// Stored key of a marker, which exists from the installation until the data may depend on the place.
 const UNUSED_KEY: &[u8] = b"quorate.unused\0";
 /// Maximum number of partitions of a service.
 pub const PARTITIONS_MAX: u32 = 64;
@@ -33,7 +42,8 @@ pub struct Place {
 }
 
 impl Place {
-    /// Fails unless a cluster that has stored this place, or none, can act as `self`.
+    /// Fails if a cluster with the `stored` place cannot act as `self`. A cluster without a place
+    /// can act only as the single partition of a service.
     pub(crate) fn check(&self, stored: Option<&Self>) -> Result<(), String> {
         match stored {
             Some(stored) if stored != self => Err(format!("the cluster is {stored}, not {self}")),
@@ -69,11 +79,13 @@ pub fn partition_of(key: &str, count: u32) -> u32 {
 
 /// FNV-1a, and then the finalizer of MurmurHash3, without which the low bits would be weak.
 pub(crate) fn hash(key: &str) -> u32 {
-    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    // Clients may write a UUID in upper case, which the module reads as the same one.
-    let hash = key.bytes().map(|byte| byte.to_ascii_lowercase()).fold(0x811c_9dc5, step);
-    let hash = (hash ^ (hash >> 16)).wrapping_mul(0x85eb_ca6b);
-    let hash = (hash ^ (hash >> 13)).wrapping_mul(0xc2b2_ae35);
+    let mut hash: u32 = 0x811c_9dc5;
+    for byte in key.bytes() {
+        // Clients may write a UUID in upper case, and the module reads it as the same UUID.
+        hash = (hash ^ u32::from(byte.to_ascii_lowercase())).wrapping_mul(0x0100_0193);
+    }
+    hash = (hash ^ (hash >> 16)).wrapping_mul(0x85eb_ca6b);
+    hash = (hash ^ (hash >> 13)).wrapping_mul(0xc2b2_ae35);
     hash ^ (hash >> 16)
 }
 
@@ -89,14 +101,15 @@ impl ReadContext<'_> {
     /// Returns true if a key, a string or an integer, belongs to this partition. Always true without partitions.
     ///
     /// # Errors
-    /// [`Error::NOT_ENCODABLE`] if the JSON of the key is no string or integer; [`Error::MALFORMED_STATE`].
+    /// [`Error::NOT_ENCODABLE`] if the JSON of the key is not a string or an integer; [`Error::MALFORMED_STATE`].
     pub fn owns(&self, key: impl Serialize) -> Result<bool> {
-        let key = key_in(&String::from_utf8_lossy(&to_json(&key)?), "")?;
+        let json = to_json(&key)?;
+        let key = key_in(&String::from_utf8_lossy(&json), "")?;
         Ok(check_key(self.place()?.as_ref(), &key).is_ok())
     }
 }
 
-/// Returns true if `name` can be that of a service or a message.
+/// Returns true if `name` is a valid name for a service or a message.
 pub(crate) const fn is_name(name: &[u8]) -> bool {
     let mut rest = name;
     while let [b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_', tail @ ..] = rest {
@@ -105,18 +118,21 @@ pub(crate) const fn is_name(name: &[u8]) -> bool {
     rest.is_empty() && matches!(name.len(), 1..=64)
 }
 
-/// Returns the text of the key in `json`. `path` has the names of the fields that lead to it, with dots between them.
+/// Returns the partition key at the field path `path` in `json`, as the string that is hashed. The
+/// path is like `order.id`, or empty if `json` itself is the key.
 pub(crate) fn key_in(mut json: &str, path: &str) -> Result<String> {
     let no_key = || {
         let field = if path.is_empty() { String::new() } else { format!(" `{path}`") };
-        Error::reserved(Error::NOT_ENCODABLE, format!("the key{field} is no string or integer"))
+        let text = format!("the key{field} is not a string or an integer");
+        Error::reserved(Error::NOT_ENCODABLE, text)
     };
     for name in path.split('.').filter(|name| !name.is_empty()) {
         let fields: BTreeMap<String, &RawValue> =
             serde_json::from_str(json).map_err(|_| no_key())?;
         json = fields.get(name).copied().ok_or_else(no_key)?.get();
     }
-    if json.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-') {
+    let is_integer = json.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+    if is_integer {
         return Ok(json.to_owned());
     }
     serde_json::from_str(json).map_err(|_| no_key())
@@ -125,11 +141,12 @@ pub(crate) fn key_in(mut json: &str, path: &str) -> Result<String> {
 /// Fails if `key` belongs to another partition.
 pub(crate) fn check_key(place: Option<&Place>, key: &str) -> Result<()> {
     let Some(place) = place else { return Ok(()) };
-    let (right, count) = (partition_of(key, place.count), place.count);
-    if right == place.partition {
+    let count = place.count;
+    let owner = partition_of(key, count);
+    if owner == place.partition {
         return Ok(());
     }
-    let text = format!("the key belongs to partition {right} of {count}, and this is {place}");
+    let text = format!("the key belongs to partition {owner} of {count}, and this is {place}");
     Err(Error::reserved(Error::WRONG_PARTITION, text))
 }
 
@@ -137,10 +154,12 @@ pub(crate) fn stored(cx: &ReadContext<'_>) -> Result<Option<Place>> {
     records::get(cx, PLACE_KEY)
 }
 
-/// Returns the place, for writes that may depend on it. A cluster without one can then no longer become a partition.
+/// Returns the place to a caller whose writes may depend on it. If there is no place, deletes the
+/// marker, so that the cluster cannot become one of several partitions later. Queries delete nothing.
 pub(crate) fn rely_on(cx: &ReadContext<'_>) -> Result<Option<Place>> {
     let place = stored(cx)?;
-    if let (None, Some(host)) = (&place, cx.writable_host())
+    if place.is_none()
+        && let Some(host) = cx.writable_host()
         && host.get(UNUSED_KEY).is_some()
     {
         host.delete(UNUSED_KEY);
@@ -148,19 +167,24 @@ pub(crate) fn rely_on(cx: &ReadContext<'_>) -> Result<Option<Place>> {
     Ok(place)
 }
 
-/// Stores the place with which the argument of an installation may begin. Returns the rest, which is for `init`.
+/// Stores the place if the argument of the installation has one (see [`placed_argument`]), and the
+/// marker otherwise. Returns the argument for the module's `init`.
 #[inline(never)]
 pub(crate) fn install<'a, M: Module>(
     cx: &mut Context<'_, M>,
     argument: &'a [u8],
 ) -> Result<&'a [u8]> {
-    let Some(placed) = argument.strip_prefix(PLACE_KEY) else {
-        return cx.store_mut().put(UNUSED_KEY, b"true").map(|()| argument);
+    let Some(rest) = argument.strip_prefix(PLACE_KEY) else {
+        cx.store_mut().put(UNUSED_KEY, b"true")?;
+        return Ok(argument);
     };
-    let mut parts = placed.splitn(2, |byte| *byte == 0);
-    let place = from_json(parts.next().unwrap_or_default());
-    set(cx, &place.map_err(|malformed| Error::malformed_payload("place", &malformed))?)?;
-    Ok(parts.next().unwrap_or_default())
+    let mut parts = rest.splitn(2, |byte| *byte == 0);
+    let place_json = parts.next().unwrap_or_default();
+    let init_argument = parts.next().unwrap_or_default();
+    let place: Place =
+        from_json(place_json).map_err(|malformed| Error::malformed_payload("place", &malformed))?;
+    set(cx, &place)?;
+    Ok(init_argument)
 }
 
 /// Returns the argument of an installation that stores the place before `init` gets `argument`.
@@ -172,27 +196,34 @@ pub fn placed_argument(place: &Place, argument: &[u8]) -> Vec<u8> {
 /// Runs the command `quorate.place`.
 pub(crate) fn set<M: Module>(cx: &mut Context<'_, M>, place: &Place) -> Result<()> {
     let refuse = |text| Error::reserved(Error::WRONG_PLACE, text);
-    let Place { service, partition, count } = place;
-    if !is_name(service.as_bytes()) || !(1..=*count).contains(partition) || *count > PARTITIONS_MAX
-    {
+    let is_valid = is_name(place.service.as_bytes())
+        && place.count <= PARTITIONS_MAX
+        && (1..=place.count).contains(&place.partition);
+    if !is_valid {
         return Err(refuse(format!(
-            "a place needs a name of a-z, 0-9, - and _, and one of at most {PARTITIONS_MAX} partitions"
+            "a place needs a service name of a-z, 0-9, - and _, and a valid partition number out of at most {PARTITIONS_MAX} partitions"
         )));
     }
     if let Some(stored) = stored(cx)? {
         return place.check(Some(&stored)).map_err(refuse);
     }
-    let store = cx.store();
-    if *count > 1
-        && store.get(UNUSED_KEY)?.is_none()
-        && !store.scan(&[], &[], Order::Ascending, 1, 0)?.is_empty()
-    {
+    if place.count > 1 && may_own_foreign_keys(cx)? {
         return Err(refuse(format!(
             "the cluster cannot become {place}: it has data that may belong to other partitions"
         )));
     }
     cx.store_mut().delete(UNUSED_KEY)?;
     cx.store_mut().put(PLACE_KEY, &to_json(place)?)
+}
+
+/// Returns true if the cluster may have written data as the owner of all keys.
+fn may_own_foreign_keys(cx: &ReadContext<'_>) -> Result<bool> {
+    let store = cx.store();
+    if store.get(UNUSED_KEY)?.is_some() {
+        return Ok(false);
+    }
+    let first_entry = store.scan(&[], &[], Order::Ascending, 1, 0)?;
+    Ok(!first_entry.is_empty())
 }
 
 #[cfg(test)]
@@ -221,7 +252,7 @@ mod tests {
         assert_eq!(key_in(r#""a\u00e9""#, ""), Ok("aé".to_owned()));
         assert_eq!(key_in(r#"{"to":{"id":-12}}"#, "to.id"), Ok("-12".to_owned()));
         for json in [r#"{"id":1.5}"#, r#"{"id":null}"#, r#"{"id":[1]}"#, "{}", "7"] {
-            assert_eq!(key_in(json, "id").map_err(|it| it.code()), Err(Error::NOT_ENCODABLE));
+            assert_eq!(key_in(json, "id").map_err(|error| error.code()), Err(Error::NOT_ENCODABLE));
         }
     }
 }

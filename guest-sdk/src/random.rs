@@ -37,8 +37,16 @@
 pub struct Random {
     low: u64,
     high: u64,
-    /// The number of this partition and the count, once the context has read them.
-    pub(crate) partition: Option<(u32, u32)>,
+    /// Set by the context, in a module that can have partitions.
+    pub(crate) partition: Option<OwnPartition>,
+}
+
+/// The partition to which new UUIDs must belong.
+#[derive(Debug, Clone, Copy)]
+#[cfg_attr(not(feature = "uuid"), allow(dead_code, reason = "only UUIDs depend on it"))]
+pub(crate) struct OwnPartition {
+    pub(crate) number: u32,
+    pub(crate) count: u32,
 }
 
 impl Random {
@@ -91,8 +99,13 @@ impl Random {
             let mut bytes = [0; N];
             self.fill(&mut bytes);
             let id = build(bytes).into_uuid();
-            let Some((partition, count @ 2..)) = self.partition else { return id };
-            if crate::partition_of(id.hyphenated().encode_lower(&mut [0; 36]), count) == partition {
+            let own = match self.partition {
+                Some(own) if own.count > 1 => own,
+                _ => return id,
+            };
+            let mut buffer = [0; 36];
+            let key = id.hyphenated().encode_lower(&mut buffer);
+            if crate::partition_of(key, own.count) == own.number {
                 return id;
             }
         }

@@ -1,10 +1,19 @@
-//! Schema of the payloads of a module, as JSON Schema.
+//! Builds the JSON Schema of a module's payloads, from which clients are generated
+//! (docs/internals/module-abi.md, "Schema").
 
 use schemars::JsonSchema;
 use schemars::generate::{SchemaGenerator, SchemaSettings};
 use serde_json::{Value, json};
 
 use crate::module::Module;
+
+/// The two halves of a schema.
+pub(crate) struct Directions {
+    /// The payloads that clients send to the module.
+    pub(crate) sent: Value,
+    /// The payloads that clients receive from it.
+    pub(crate) received: Value,
+}
 
 /// Returns the schemas of the payloads that clients send, and of those that they receive. They are
 /// separate because a type can differ: a field with a default may be absent only in what clients
@@ -13,36 +22,40 @@ pub(crate) fn of<M: Module>() -> Value {
     let mut sent = SchemaSettings::draft2020_12().into_generator();
     let mut received = SchemaSettings::draft2020_12().for_serialize().into_generator();
     let request = payload::<M::Request>(&mut received);
-    let jobs = M::COLLECTIONS.iter().filter_map(|it| Some((it.name(), it.typed_jobs()?)));
-    let jobs: Vec<_> =
-        jobs.map(|(name, it)| (name, it.schemas(&mut received, &mut sent))).collect();
-    let messages =
-        M::__MESSAGING.map(|it| crate::messages::schema::parts(&it, &mut sent, &mut received));
-    let (mut sent_part, mut received_part) = match M::__DEFINITION {
+    let mut jobs = Vec::new();
+    for collection in M::COLLECTIONS {
+        if let Some(typed_jobs) = collection.typed_jobs() {
+            let (payload, result) = typed_jobs.schemas(&mut received, &mut sent);
+            jobs.push((collection.name(), Directions { sent: result, received: payload }));
+        }
+    }
+    let messages = M::__MESSAGING
+        .map(|messaging| crate::messages::schema::parts(&messaging, &mut sent, &mut received));
+    let mut schema = match M::__DEFINITION {
         Some(definition) => crate::functions::schema::parts(&definition, &mut sent, &mut received),
-        None => (
-            json!({
+        None => Directions {
+            sent: json!({
                 "command": payload::<M::Command>(&mut sent),
                 "query": payload::<M::Query>(&mut sent),
             }),
-            json!({
+            received: json!({
                 "response": payload::<M::Response>(&mut received),
                 "answer": payload::<M::Answer>(&mut received),
             }),
-        ),
+        },
     };
-    received_part["request"] = request;
-    if let Some((messages, outboxes)) = messages {
-        sent_part["messages"] = messages;
-        received_part["outboxes"] = outboxes;
+    schema.received["request"] = request;
+    if let Some(parts) = messages {
+        schema.sent["messages"] = parts.messages;
+        schema.received["outboxes"] = parts.outboxes;
     }
-    for (name, (payload, result)) in jobs {
-        received_part["jobs"][name] = payload;
-        sent_part["job-results"][name] = result;
+    for (name, job) in jobs {
+        schema.received["jobs"][name] = job.received;
+        schema.sent["job-results"][name] = job.sent;
     }
-    sent_part["$defs"] = sent.take_definitions(true).into();
-    received_part["$defs"] = received.take_definitions(true).into();
-    json!({ "sent": sent_part, "received": received_part })
+    schema.sent["$defs"] = sent.take_definitions(true).into();
+    schema.received["$defs"] = received.take_definitions(true).into();
+    json!({ "sent": schema.sent, "received": schema.received })
 }
 
 fn payload<T: JsonSchema>(generator: &mut SchemaGenerator) -> Value {

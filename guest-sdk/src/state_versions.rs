@@ -1,4 +1,13 @@
-//! The state versions from which a module can come, and to which it can go back.
+//! Works out from which state versions a module can take over the data, and to which it can roll
+//! back.
+//!
+//! The *state version* is the version of a module's data format. There are two ways to change it.
+//! A *migration* is a function of the author, which converts the data while commands wait. An
+//! *upgrade* converts the rows of one table when they are read, and may have a *way back* for a
+//! rollback. A version that differs from the next only by upgrades needs no migration.
+//!
+//! The manifest is built at compile time. So most functions here are `const`, and use `while` loops
+//! instead of iterators.
 
 use std::ops::Range;
 
@@ -6,12 +15,15 @@ use crate::error::{Error, Result};
 use crate::module::Module;
 use crate::store::row_versions::RowVersions;
 
-/// The author's migrations, and the upgrades of the tables, which need no migration.
+/// The migrations and upgrades of a module.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StateVersions {
     pub(crate) current: u32,
+    /// The versions from which the author has written a migration.
     pub(crate) migrates_from: &'static [u32],
+    /// The versions to which the author has written a migration back.
     pub(crate) migrates_down_to: &'static [u32],
+    /// The upgrades of each table.
     pub(crate) tables: &'static [RowVersions],
 }
 
@@ -36,17 +48,17 @@ impl StateVersions {
     /// Returns the state versions that differ from the current one only by upgrades.
     pub(crate) const fn upgrades_from(self) -> Range<u32> {
         let mut oldest = self.current;
-        while self.has_back(oldest).is_some() && !contains(self.migrates_from, oldest - 1) {
+        while self.has_upgrade_to(oldest) && !contains(self.migrates_from, oldest - 1) {
             oldest -= 1;
         }
         oldest..self.current
     }
 
-    /// Returns the state versions to which the upgrades alone lead back.
+    /// Returns the state versions to which the module can roll back by undoing upgrades alone.
     pub(crate) const fn goes_back_to(self) -> Range<u32> {
         let mut oldest = self.current;
         while oldest > self.upgrades_from().start
-            && matches!(self.has_back(oldest), Some(true))
+            && self.can_undo_upgrades_to(oldest)
             && !contains(self.migrates_down_to, oldest - 1)
         {
             oldest -= 1;
@@ -54,19 +66,30 @@ impl StateVersions {
         oldest..self.current
     }
 
-    /// Returns whether all upgrades to `version` have a way back, if there is such an upgrade.
-    const fn has_back(self, version: u32) -> Option<bool> {
-        let mut found = None;
+    /// Returns true if any table has an upgrade to `version`.
+    const fn has_upgrade_to(self, version: u32) -> bool {
         let mut at = 0;
         while at < self.tables.len() {
-            match self.tables[at].has_back(version) {
-                Some(false) => return Some(false),
-                Some(true) => found = Some(true),
-                None => {}
+            if self.tables[at].upgrade_to(version).is_some() {
+                return true;
             }
             at += 1;
         }
-        found
+        false
+    }
+
+    /// Returns true if each upgrade to `version` has a way back.
+    const fn can_undo_upgrades_to(self, version: u32) -> bool {
+        let mut at = 0;
+        while at < self.tables.len() {
+            if let Some(upgrade) = self.tables[at].upgrade_to(version)
+                && !upgrade.has_back()
+            {
+                return false;
+            }
+            at += 1;
+        }
+        true
     }
 }
 
@@ -89,22 +112,29 @@ pub fn refuse_jump(message: &str) -> Result<()> {
     Err(Error::reserved(Error::NO_MIGRATION, message))
 }
 
-/// Refuses a migration between the state versions `other` and `own`, if a table has changed its rows after `own`.
+/// Refuses a migration that would skip an upgrade of a table.
+///
+/// The migration converts between `other`, the state version of the other module, and `own`, the
+/// version that its attribute names for this side. `is_down` is true for a rollback.
 ///
 /// # Errors
-/// If the migration would take the rows of that later version for its own.
+/// If a table has an upgrade after `own`. The migration would mistake its rows for those of `own`.
 pub fn refuse_skipped_upgrade<M: Module>(other: u32, own: u32, is_down: bool) -> Result<()> {
+    // A rollback undoes the upgrades before the migration runs, if they have a way back.
     let is_undone = |table: &RowVersions| is_down && table.goes_back_to(other);
     let is_skipped = |table: &&RowVersions| table.newest() > own && !is_undone(table);
     let Some(table) = M::__ROW_VERSIONS.iter().find(is_skipped) else { return Ok(()) };
-    let (newest, current) = (table.newest(), M::STATE_VERSION);
-    let (direction, whole) = if is_down {
-        ("to", format!("migrate_down(from = {current}, to = {other})"))
+
+    let newest = table.newest();
+    let current = M::STATE_VERSION;
+    let direction = if is_down { "to" } else { "from" };
+    let attribute = if is_down {
+        format!("migrate_down(from = {current}, to = {other})")
     } else {
-        ("from", format!("migrate(from = {other}, to = {current})"))
+        format!("migrate(from = {other}, to = {current})")
     };
     refuse_jump(&format!(
         "the migration {direction} {other} would skip the upgrade to version {newest}: deploy state version {own} \
-         first. If it goes all the way, write #[{whole}]"
+         first. If it goes all the way, write #[{attribute}]"
     ))
 }

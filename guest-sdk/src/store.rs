@@ -3,6 +3,9 @@
 //! A stored key consists of the name of the collection, a zero byte, and the encoded key
 //! ([`EncodeKey`]). The key of an [`Item`] ends after the zero byte. So collections with different
 //! names never overlap.
+//!
+//! A *handle* is the constant through which a module uses a collection, such as
+//! `const JOBS: Map<u64, Job> = Map::new("jobs")`. It holds only the name and the types.
 
 pub(crate) mod activation;
 pub(crate) mod atomic;
@@ -87,7 +90,10 @@ mod sealed {
     }
 }
 
-/// Implements `Sealed` for the handle of a collection, and a `Debug` that shows only its name.
+/// Implements what each handle needs: `Sealed`, `__row_versions`, and a `Debug` that shows only its name.
+///
+/// The first closure returns the declaration of the handle. The second one, which only tables have,
+/// returns the versions of its rows.
 macro_rules! handle {
     ($type:ident $(<$($parameter:ident),+>)?, |$this:ident| $declaration:expr) => {
         handle!($type $(<$($parameter),+>)?, |$this| $declaration, |_this| $crate::store::row_versions::RowVersions::PLAIN);

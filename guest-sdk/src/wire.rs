@@ -129,7 +129,8 @@ pub(crate) fn decode_input(input: &[u8]) -> Option<(Header, Call<'_>)> {
     let position = reader.u32()?;
     let seed = reader.array()?;
     let session = SessionId::from_bytes(reader.array()?);
-    let session = (reader.u8()? == 1).then_some(session);
+    let has_session = reader.u8()? == 1;
+    let session = if has_session { Some(session) } else { None };
     let tag = reader.u8()?;
     let _flags = reader.u64()?;
     let header = Header { time, index, position, seed, session };

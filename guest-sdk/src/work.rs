@@ -1,5 +1,9 @@
-//! The messages between typed jobs and their workers (docs/internals/module-abi.md, "Typed jobs"). The Rust client,
-//! the simulator and the CLI are such workers.
+//! The protocol between [`TypedJobs`](crate::TypedJobs) and their workers
+//! (docs/internals/module-abi.md, "Typed jobs"). The module uses it, and so do the workers in the
+//! Rust client, the simulator and the CLI.
+//!
+//! The module sends each *attempt* at a job as a request to the worker's session. The worker answers
+//! with *reports*, which are commands. Both have the form `{"quorate.jobs.NAME":CONTENT}`.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -20,11 +24,12 @@ pub(crate) const ERROR_BYTES_MAX: usize = 1024;
 /// Start of each attempt and each report. The name of the jobs follows.
 pub(crate) const TAG: &str = r#"{"quorate.jobs."#;
 
+/// Wraps the content of an attempt or a report for the jobs with this name.
 pub(crate) fn tagged(jobs: &str, json: &[u8]) -> Vec<u8> {
     [TAG.as_bytes(), jobs.as_bytes(), b"\":", json, b"}"].concat()
 }
 
-/// Returns the content of a message of these jobs.
+/// The reverse of [`tagged`]. Returns `None` if the message does not belong to these jobs.
 pub(crate) fn content<'a>(jobs: &str, message: &'a [u8]) -> Option<&'a [u8]> {
     let rest = message.strip_prefix(TAG.as_bytes())?.strip_prefix(jobs.as_bytes())?;
     rest.strip_prefix(b"\":")?.trim_ascii_end().strip_suffix(b"}")
@@ -41,7 +46,7 @@ pub struct JobAttempt {
     pub key: String,
     /// Number of the attempt, from 1.
     pub attempt: u32,
-    /// The worker loses the job if it reports nothing for so many seconds.
+    /// The worker loses the job if it reports nothing for this many seconds.
     pub lease_seconds: u32,
     #[serde(default)]
     offer: bool,
@@ -65,6 +70,7 @@ impl JobAttempt {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobError {
     message: String,
+    /// True if the job must not be tried again.
     is_final: bool,
 }
 
@@ -81,16 +87,20 @@ impl<E: Display> From<E> for JobError {
     }
 }
 
+/// The kind of a [`Report`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Outcome {
     /// Confirms an offer.
     Begun,
-    /// Asks for jobs again, after an offer was taken back.
+    /// Asks for jobs again, after an offer has expired.
     Ready,
+    /// Renews the lease.
     Running,
     Done,
+    /// The attempt has failed.
     Failed,
+    /// The attempt has failed, and must be the last one.
     GivenUp,
 }
 
@@ -102,17 +112,28 @@ pub(crate) struct Report {
     pub(crate) result: Option<Box<RawValue>>,
     #[serde(default)]
     pub(crate) error: String,
-    /// A timer ends the attempt, so this report runs no function of the module.
+    /// Asks the library only to store the outcome, and to call the module's function later from a
+    /// timer. So this report succeeds even if that function fails or traps.
     #[serde(default)]
     pub(crate) later: bool,
 }
 
-/// The reports that a worker tries, until the module takes one.
+/// The reports that a worker tries in turn, until the module accepts one.
+///
+/// The worker sends [`JobReports::command`], and calls [`JobReports::refused`] if that fails. The
+/// reports for an attempt that has ended come in this order:
+///
+/// 1. The outcome.
+/// 2. The same outcome with `later`, in case the module's own function has failed.
+/// 3. If the module cannot even store the result: the next candidate for the result, from step 1.
+///    After the last candidate, the outcome becomes `failed`.
 #[derive(Debug)]
 pub struct JobReports {
+    /// The name of the jobs.
     jobs: String,
+    /// The report to send next.
     report: Report,
-    /// Other readings of a program's output.
+    /// The remaining candidates for the result. The output of a program can be read in several ways.
     results: VecDeque<Box<RawValue>>,
 }
 
@@ -154,20 +175,24 @@ impl JobReports {
         reports
     }
 
-    /// Returns the command with the present report.
+    /// Returns the command with the current report.
     pub fn command(&self) -> Vec<u8> {
         tagged(&self.jobs, &serde_json::to_vec(&self.report).expect("a report has JSON"))
     }
 
-    /// Goes on to the next report. Returns false if there is none.
+    /// Moves to the next report, after the module has refused the current one. Returns false if
+    /// there is none.
     pub fn refused(&mut self, reason: &str) -> bool {
         if self.is_done() {
             self.set_error(reason);
         }
-        match (self.report.outcome, self.report.later) {
-            (Outcome::Done | Outcome::Failed | Outcome::GivenUp, false) => self.report.later = true,
-            // The module cannot even keep the result.
-            (Outcome::Done, true) => {
+        let is_later = self.report.later;
+        match self.report.outcome {
+            Outcome::Done | Outcome::Failed | Outcome::GivenUp if !is_later => {
+                self.report.later = true;
+            }
+            // The module cannot even store the result.
+            Outcome::Done => {
                 self.report.result = self.results.pop_front();
                 self.report.later = false;
                 if self.report.result.is_none() {
@@ -179,17 +204,21 @@ impl JobReports {
         true
     }
 
-    /// Returns true if the present report has a result.
+    /// Returns true if the current report has a result.
     pub fn is_done(&self) -> bool {
         self.report.outcome == Outcome::Done
     }
 
     /// Returns the reason why the attempt has failed, or why its result must wait.
     pub fn error(&self) -> Option<&str> {
-        (!self.is_done() || self.report.later).then_some(self.report.error.as_str())
+        if self.is_done() && !self.report.later {
+            return None;
+        }
+        Some(&self.report.error)
     }
 
     fn set_error(&mut self, text: &str) {
-        text[..text.floor_char_boundary(ERROR_BYTES_MAX)].clone_into(&mut self.report.error);
+        let end = text.floor_char_boundary(ERROR_BYTES_MAX);
+        text[..end].clone_into(&mut self.report.error);
     }
 }

@@ -211,7 +211,9 @@ fn map_is_migrated_in_steps_and_each_entry_once() {
             for key in 0..25 {
                 NUMBERS.insert(cx, &key, &0)?;
             }
-            let (mut number, mut cursor, mut visited) = (0, Vec::new(), Vec::new());
+            let mut number = 0;
+            let mut cursor = Vec::new();
+            let mut visited = Vec::new();
             loop {
                 let step = MigrationStep { from: 1, to: 2, number, cursor: &cursor, argument: &[] };
                 let progress = NUMBERS.migrate_step(cx, step, limit, |cx, key, _| {

@@ -1,4 +1,5 @@
-//! `#[derive(ModuleError)]`.
+//! `#[derive(ModuleError)]`: implements `NamedError`, `Display` and the conversion to `Error` for an
+//! enum of errors.
 
 use heck::ToKebabCase;
 use proc_macro2::TokenStream;
@@ -29,7 +30,10 @@ pub(crate) fn derive(input: &DeriveInput) -> TokenStream {
     };
     // After a mistake, the traits are implemented without variants, so that no other errors follow.
     let rest = mistake.is_some().then(|| quote!(_ => ::core::unreachable!(),));
-    let (mut table, mut split, mut join, mut display) = (vec![], vec![], vec![], vec![]);
+    let mut table = Vec::new();
+    let mut split = Vec::new();
+    let mut join = Vec::new();
+    let mut display = Vec::new();
     for (index, variant) in variants.iter().enumerate() {
         let Variant { ident, name, code, message, description, fields } = variant;
         let idents: Vec<_> = fields.iter().map(|field| &field.ident).collect();
@@ -93,7 +97,8 @@ fn variants(input: &DeriveInput) -> Result<Vec<Variant>> {
     let mut variants: Vec<Variant> = Vec::new();
     for variant in &data.variants {
         let ident = variant.ident.clone();
-        let Some(attribute) = variant.attrs.iter().find(|it| it.path().is_ident("error")) else {
+        let attribute = variant.attrs.iter().find(|attribute| attribute.path().is_ident("error"));
+        let Some(attribute) = attribute else {
             return Err(Error::new_spanned(ident, format!("this error needs `{EXAMPLE}`")));
         };
         let (literal, message) = attribute
@@ -112,7 +117,8 @@ fn variants(input: &DeriveInput) -> Result<Vec<Variant>> {
             return Err(Error::new_spanned(fields, text));
         }
         let fields = variant.fields.iter().filter_map(|field| {
-            let (ident, ty) = (field.ident.clone()?, field.ty.clone());
+            let ident = field.ident.clone()?;
+            let ty = field.ty.clone();
             Some(Field { ident, ty, description: field::description(&field.attrs), default: None })
         });
         variants.push(Variant {

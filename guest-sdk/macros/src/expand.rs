@@ -1,4 +1,9 @@
-//! Writes the code for `#[module]`: the trait `Module`, the exports, and a trait for callers.
+//! Generates the code for a parsed `#[module]`:
+//!
+//! - the implementation of the trait `Module`, with a table of the functions, and methods that
+//!   dispatch commands, queries and hooks to them;
+//! - the WebAssembly exports;
+//! - the trait `NameCalls`, with which tests and clients call the functions.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
@@ -6,27 +11,27 @@ use syn::spanned::Spanned;
 use syn::{Ident, Path};
 
 use crate::field::Field;
-use crate::message::{messaging, optional};
+use crate::message::{KeyParameter, messaging, optional};
 use crate::module::{Form, Function, Hook, MigrationSpan, Module, is_named, is_unit, last_segment};
 
 pub(crate) fn module(module: &Module) -> TokenStream {
     let Module { ty, state_version, collections, dropped, .. } = module;
-    let outboxes = module.hooks.iter().filter(|hook| hook.kind == "refused");
-    let outboxes: Vec<_> = outboxes.map(|hook| &hook.subject).collect();
+    // Outboxes, timers and schedules count as collections, although the author need not list them.
+    let outboxes: Vec<_> = module.hooks_of("refused").map(|hook| &hook.subject).collect();
+    let timers: Vec<_> = module.hooks_of("timer").map(|hook| &hook.subject).collect();
+    let schedules = module.hooks_of("schedule").map(schedule);
     let is_outbox =
-        |path: &Path| outboxes.iter().any(|it| it.to_string() == quote!(#path).to_string());
+        |path: &Path| outboxes.iter().any(|outbox| outbox.to_string() == quote!(#path).to_string());
     let row_versions =
         collections.iter().map(|path| quote_spanned!(path.span()=> #path.__row_versions()));
     let collections = collections.iter().filter(|path| !is_outbox(path));
     let collections = collections.map(|path| quote_spanned!(path.span()=> &#path));
-    let timers = module.hooks.iter().filter(|hook| hook.kind == "timer");
-    let timers: Vec<_> = timers.map(|hook| &hook.subject).collect();
+
     let strict = module.is_strict.then(|| {
         quote!(
             const __IS_STRICT: bool = true;
         )
     });
-    let schedules = module.hooks.iter().filter(|hook| hook.kind == "schedule").map(schedule);
     let request = module.request.as_ref().map_or_else(|| quote!(()), |ty| quote!(#ty));
     let errors = match &module.error {
         Some(ty) => quote_spanned!(ty.span()=> <#ty as ::quorate_guest::NamedError>::VARIANTS),
@@ -37,7 +42,9 @@ pub(crate) fn module(module: &Module) -> TokenStream {
     let run_command = dispatch(&module.commands, Entrance::Clients);
     let run_query = dispatch(&module.queries, Entrance::Clients);
     let messaging = messaging(module);
-    let (hooks, exports, calls) = (hooks(module), exports(module), calls(module));
+    let hooks = hooks(module);
+    let exports = exports(module);
+    let calls = calls_trait(module);
     quote! {
         #[automatically_derived]
         impl ::quorate_guest::Module for #ty {
@@ -89,8 +96,9 @@ fn exports(module: &Module) -> TokenStream {
     let Module { ty, commands, queries, .. } = module;
     let name = module.name.as_ref();
     let name = name.map_or_else(|| quote!(::core::env!("CARGO_PKG_NAME")), |name| quote!(#name));
-    let (mut methods, mut exports) = (Vec::new(), Vec::new());
-    if commands.iter().any(|it| it.is_open) {
+    let mut methods = Vec::new();
+    let mut exports = Vec::new();
+    if commands.iter().any(|command| command.is_open) {
         let run = dispatch(commands, Entrance::Users);
         exports.push(quote!(_quorate_user_command: UserCommand));
         methods.push(quote! {
@@ -103,7 +111,7 @@ fn exports(module: &Module) -> TokenStream {
             }
         });
     }
-    if queries.iter().any(|it| it.is_open || it.is_public) {
+    if queries.iter().any(|query| query.is_open || query.is_public) {
         let run = dispatch(queries, Entrance::Users);
         exports.push(quote!(_quorate_user_query: UserQuery));
         methods.push(quote! {
@@ -116,7 +124,7 @@ fn exports(module: &Module) -> TokenStream {
             }
         });
     }
-    if queries.iter().any(|it| it.is_public) {
+    if queries.iter().any(|query| query.is_public) {
         let run = dispatch(queries, Entrance::Visitors);
         methods.push(quote! {
             fn visitor_query(
@@ -159,7 +167,7 @@ fn describe(function: &Function) -> TokenStream {
         Form::Transparent => quote!(Transparent),
         Form::Unnamed => quote!(Unnamed),
     };
-    let key = optional(key.as_ref().map(|(index, path)| quote!((#index, #path))));
+    let key = optional(key.as_ref().map(|KeyParameter { index, path }| quote!((#index, #path))));
     let parameters = parameters.iter().map(Field::describe);
     let result = quote_spanned!(result.span()=> ::quorate_guest::__private::ValueType::of_result::<#result>());
     quote!(::quorate_guest::__private::Function {
@@ -190,23 +198,28 @@ enum Entrance {
 fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
     let cx = local("__cx", Span::call_site());
     let forbidden = quote!(::core::result::Result::Err(::quorate_guest::Error::forbidden()));
-    let (sender, otherwise) = match entrance {
-        Entrance::Clients => {
-            (quote!(::quorate_guest::Sender::Client), quote!(::core::unreachable!()))
-        }
-        Entrance::Users => (quote!(::quorate_guest::Sender::User(__user)), forbidden),
-        Entrance::Visitors => (TokenStream::new(), forbidden),
+    let sender = match entrance {
+        Entrance::Clients => quote!(::quorate_guest::Sender::Client),
+        Entrance::Users => quote!(::quorate_guest::Sender::User(__user)),
+        Entrance::Visitors => TokenStream::new(),
+    };
+    let otherwise = match entrance {
+        Entrance::Clients => quote!(::core::unreachable!()),
+        Entrance::Users | Entrance::Visitors => forbidden,
     };
     let functions = functions.iter().enumerate();
-    let reachable = functions.filter(|(_, it)| match entrance {
+    let reachable = functions.filter(|(_, function)| match entrance {
         Entrance::Clients => true,
-        Entrance::Users => it.is_open || it.is_public,
-        Entrance::Visitors => it.is_public,
+        Entrance::Users => function.is_open || function.is_public,
+        Entrance::Visitors => function.is_public,
     });
     let arms = reachable.map(|(index, function)| {
         let Function { ident, is_open, parameters, result, .. } = function;
-        let values = parameters.iter().map(|_| quote!(__values.take()));
-        let arguments = is_open.then(|| sender.clone()).into_iter().chain(values);
+        let mut arguments = Vec::new();
+        if *is_open {
+            arguments.push(sender.clone());
+        }
+        arguments.extend(parameters.iter().map(|_| quote!(__values.take())));
         let call = quote_spanned!(result.span()=> Self::#ident(#cx #(, #arguments)*)?);
         quote!(#index => __function.reply(&#call),)
     });
@@ -220,20 +233,23 @@ fn dispatch(functions: &[Function], entrance: Entrance) -> TokenStream {
     }
 }
 
-/// Returns a variable of the expansion. Errors about it are shown at `place`.
-fn local(name: &str, place: Span) -> Ident {
-    Ident::new(name, Span::call_site().located_at(place))
+/// Returns a variable of the generated code. Errors about it are shown at `location`.
+fn local(name: &str, location: Span) -> Ident {
+    Ident::new(name, Span::call_site().located_at(location))
 }
 
-/// Returns the call of a hook, with as many of the variables `offered` as it takes.
+/// Returns the call of a hook. It gets as many of the variables `offered` as it has parameters.
 pub(crate) fn call(hook: &Hook, offered: &[&str]) -> TokenStream {
-    let (ident, cx) = (&hook.ident, local("__cx", Span::call_site()));
-    let arguments = offered.iter().zip(&hook.parameters).map(|(name, place)| local(name, *place));
+    let ident = &hook.ident;
+    let cx = local("__cx", Span::call_site());
+    let arguments =
+        offered.iter().zip(&hook.parameters).map(|(name, location)| local(name, *location));
     quote_spanned!(hook.result.span()=> Self::#ident(#cx #(, #arguments)*)?)
 }
 
 fn schedule(hook: &Hook) -> TokenStream {
-    let (fields, call) = (&hook.subject, call(hook, &["__due"]));
+    let fields = &hook.subject;
+    let call = call(hook, &["__due"]);
     quote!(::quorate_guest::__private::Schedule::<Self> {
         #fields,
         run: |__cx, __due| {
@@ -245,85 +261,108 @@ fn schedule(hook: &Hook) -> TokenStream {
 
 /// Returns the items of `Module` that call the hooks.
 fn hooks(module: &Module) -> TokenStream {
-    let of_kind = |kind: &'static str| module.hooks.iter().filter(move |hook| hook.kind == kind);
-    let calls = |kind, offered: &[&str]| of_kind(kind).map(|hook| call(hook, offered)).collect();
-    let method = |name: &str, parameters: TokenStream, body: Vec<TokenStream>| {
-        let name = format_ident!("{name}");
-        (!body.is_empty()).then(|| {
-            quote! {
-                fn #name(__cx: &mut ::quorate_guest::Context<Self>, #parameters) -> ::quorate_guest::Result<()> {
-                    #(#body;)*
-                    ::core::result::Result::Ok(())
-                }
-            }
-        })
-    };
-    // Asks each collection whether the event is its own, and calls the hook with the answer.
-    let routes = |kind, ask: &str, event: TokenStream| -> Vec<TokenStream> {
-        let route = |hook: &Hook| {
-            let (collection, call) = (&hook.subject, call(hook, &["__value"]));
-            let ask = Ident::new(ask, collection.span());
-            quote!(if let ::core::option::Option::Some(__value) = #collection.#ask(__cx, #event)? {
-                #call;
-                return ::core::result::Result::Ok(());
-            })
-        };
-        of_kind(kind).map(route).collect()
-    };
     let session = quote!(__session: ::quorate_guest::SessionId);
     let capabilities = quote!(__capabilities: &::quorate_guest::Capabilities);
-    let mut timers = routes("timer", "fired", quote!(&__event));
+    let mut timers = routes(module, "timer", "fired", &quote!(&__event));
     timers.push(quote!(::quorate_guest::__private::ignore_timer(__cx, &__event)));
-    let done = of_kind("job_done").map(|hook| {
-        let (jobs, call) = (&hook.subject, call(hook, &["__job", "__result"]));
-        quote!(if let ::core::option::Option::Some((__job, __result)) = #jobs.__done(&mut __event) {
-            #call;
-        })
-    });
     let methods = [
-        method(
+        hook_method(
             "__job_done",
-            quote!(mut __event: ::quorate_guest::__private::DoneJob),
-            done.collect(),
+            &quote!(mut __event: ::quorate_guest::__private::DoneJob),
+            &job_done_routes(module),
         ),
-        method("init", quote!(__argument: &[u8]), calls("init", &["__argument"])),
-        method("timer", quote!(__event: ::quorate_guest::Timer<'_>), timers),
-        method(
+        hook_method("init", &quote!(__argument: &[u8]), &calls(module, "init", &["__argument"])),
+        hook_method("timer", &quote!(__event: ::quorate_guest::Timer<'_>), &timers),
+        hook_method(
             "job_failed",
-            quote!(__event: ::quorate_guest::FailedJob),
-            routes("job_failed", "failed", quote!(__event)),
+            &quote!(__event: ::quorate_guest::FailedJob),
+            &routes(module, "job_failed", "failed", &quote!(__event)),
         ),
-        method(
+        hook_method(
             "session_created",
-            quote!(#session, #capabilities),
-            calls("session_created", &["__session", "__capabilities"]),
+            &quote!(#session, #capabilities),
+            &calls(module, "session_created", &["__session", "__capabilities"]),
         ),
-        method(
+        hook_method(
             "session_expired",
-            quote!(#session, __reason: ::quorate_guest::SessionEnd, #capabilities),
-            calls("session_expired", &["__session", "__reason", "__capabilities"]),
+            &quote!(#session, __reason: ::quorate_guest::SessionEnd, #capabilities),
+            &calls(module, "session_expired", &["__session", "__reason", "__capabilities"]),
         ),
-        method(
+        hook_method(
             "request_acknowledged",
-            quote!(#session, __up_to: u64),
-            calls("request_acknowledged", &["__session", "__up_to"]),
+            &quote!(#session, __up_to: u64),
+            &calls(module, "request_acknowledged", &["__session", "__up_to"]),
         ),
-        migrations(module, &of_kind("migrate").collect::<Vec<_>>(), "MIGRATES_FROM", "from"),
-        migrations(module, &of_kind("migrate_down").collect::<Vec<_>>(), "MIGRATES_DOWN_TO", "to"),
+        migrations(module, "migrate", "MIGRATES_FROM", "from"),
+        migrations(module, "migrate_down", "MIGRATES_DOWN_TO", "to"),
     ];
     quote!(#(#methods)*)
 }
 
-/// `list` is the constant of `Module` with the other versions, and `field` names them in a `MigrationStep`.
-fn migrations(module: &Module, hooks: &[&Hook], list: &str, field: &str) -> Option<TokenStream> {
-    let at_once = format_ident!("{}", hooks.first()?.kind);
+/// Returns a method of `Module` with these statements. Without any, the default method applies.
+fn hook_method(name: &str, parameters: &TokenStream, body: &[TokenStream]) -> Option<TokenStream> {
+    if body.is_empty() {
+        return None;
+    }
+    let name = format_ident!("{name}");
+    Some(quote! {
+        fn #name(__cx: &mut ::quorate_guest::Context<Self>, #parameters) -> ::quorate_guest::Result<()> {
+            #(#body;)*
+            ::core::result::Result::Ok(())
+        }
+    })
+}
+
+/// Returns the calls of all hooks of one kind.
+fn calls(module: &Module, kind: &'static str, offered: &[&str]) -> Vec<TokenStream> {
+    module.hooks_of(kind).map(|hook| call(hook, offered)).collect()
+}
+
+/// Returns a statement for each hook of one kind. The statement passes `event` to the method `ask`
+/// of the hook's collection. If the event belongs there, it calls the hook with the answer, and returns.
+fn routes(module: &Module, kind: &'static str, ask: &str, event: &TokenStream) -> Vec<TokenStream> {
+    let route = |hook: &Hook| {
+        let collection = &hook.subject;
+        let call = call(hook, &["__value"]);
+        let ask = Ident::new(ask, collection.span());
+        quote!(if let ::core::option::Option::Some(__value) = #collection.#ask(__cx, #event)? {
+            #call;
+            return ::core::result::Result::Ok(());
+        })
+    };
+    module.hooks_of(kind).map(route).collect()
+}
+
+/// As [`routes`], for `#[job_done]`, which gets two values.
+fn job_done_routes(module: &Module) -> Vec<TokenStream> {
+    let route = |hook: &Hook| {
+        let jobs = &hook.subject;
+        let call = call(hook, &["__job", "__result"]);
+        quote!(if let ::core::option::Option::Some((__job, __result)) = #jobs.__done(&mut __event) {
+            #call;
+        })
+    };
+    module.hooks_of("job_done").map(route).collect()
+}
+
+/// Returns the items of `Module` for the migrations in one direction, if there are any.
+///
+/// `kind` is their attribute. `list` is the constant of `Module` that lists the versions of the other
+/// module, and `field` is the field of a `MigrationStep` that has such a version.
+fn migrations(module: &Module, kind: &'static str, list: &str, field: &str) -> Option<TokenStream> {
+    let hooks: Vec<&Hook> = module.hooks_of(kind).collect();
+    if hooks.is_empty() {
+        return None;
+    }
+    let at_once = format_ident!("{kind}");
     let in_steps = format_ident!("{at_once}_step");
-    let (list, field) = (format_ident!("{list}"), format_ident!("{field}"));
+    let list = format_ident!("{list}");
+    let field = format_ident!("{field}");
     let versions: Vec<_> = hooks.iter().map(|hook| &hook.subject).collect();
     let done = quote!(::quorate_guest::MigrationProgress::Done);
     let calls = hooks.iter().map(|hook| {
         let call = call(hook, &["__step"]);
-        let refusal = jump(hook, hooks, module.state_version)
+        let refusal = jump(hook, &hooks, module.state_version)
             .map(|message| quote!(::quorate_guest::__private::refuse_jump(#message)?;));
         let check = hook.migration.map(|MigrationSpan { other, own }| {
             let is_down = hook.kind != "migrate";
@@ -354,25 +393,29 @@ fn migrations(module: &Module, hooks: &[&Hook], list: &str, field: &str) -> Opti
     })
 }
 
-/// Returns the refusal of a migration that would leave out one of the `others`. Only one migration runs.
+/// Returns an error message if a migration would skip one of the `others`. A deployment runs only one
+/// migration, so that one must cover the whole distance to the `current` state version.
 fn jump(hook: &Hook, others: &[&Hook], current: u32) -> Option<String> {
     let MigrationSpan { other, own } = hook.migration?;
     let versions = others.iter().filter_map(|hook| Some(hook.migration?.other));
     let skipped =
         versions.filter(|version| other < *version && (own..current).contains(version)).min()?;
-    let (migration, options) = match hook.kind {
-        "migrate" => ("from", format!("from = {other}, to = {current}")),
-        _ => ("to", format!("from = {current}, to = {other}")),
+    let is_down = hook.kind != "migrate";
+    let direction = if is_down { "to" } else { "from" };
+    let options = if is_down {
+        format!("from = {current}, to = {other}")
+    } else {
+        format!("from = {other}, to = {current}")
     };
     Some(format!(
-        "the migration {migration} {other} would skip the one {migration} {skipped}: deploy state version {skipped} \
+        "the migration {direction} {other} would skip the one {direction} {skipped}: deploy state version {skipped} \
          first. If it goes all the way, write #[{}({options})]",
         hook.kind
     ))
 }
 
 /// Returns the trait with a method for each command and query.
-fn calls(module: &Module) -> Option<TokenStream> {
+fn calls_trait(module: &Module) -> Option<TokenStream> {
     let ty = &module.ty;
     let name = &last_segment(ty)?.ident;
     let calls = format_ident!("{name}Calls");
@@ -381,12 +424,10 @@ fn calls(module: &Module) -> Option<TokenStream> {
     let caller = quote!(::quorate_guest::Caller<#ty>);
     let method = |index: usize, function: &Function, is_query: bool| {
         let Function { ident, description, parameters, result, .. } = function;
-        let (send, output) = if is_query {
-            (quote!(send_query), quote!(Answer))
-        } else {
-            (quote!(send_command), quote!(Response))
-        };
-        let (inputs, values): (Vec<_>, Vec<_>) = parameters.iter().map(argument).unzip();
+        let send = if is_query { quote!(send_query) } else { quote!(send_command) };
+        let output = if is_query { quote!(Answer) } else { quote!(Response) };
+        let inputs = parameters.iter().map(caller_parameter);
+        let values = parameters.iter().map(caller_argument);
         quote! {
             #[doc = #description]
             fn #ident(self #(, #inputs)*) -> <Self as #caller>::#output<#result> {
@@ -398,8 +439,10 @@ fn calls(module: &Module) -> Option<TokenStream> {
             }
         }
     };
-    let commands = module.commands.iter().enumerate().map(|(index, it)| method(index, it, false));
-    let queries = module.queries.iter().enumerate().map(|(index, it)| method(index, it, true));
+    let commands =
+        module.commands.iter().enumerate().map(|(index, command)| method(index, command, false));
+    let queries =
+        module.queries.iter().enumerate().map(|(index, query)| method(index, query, true));
     Some(quote! {
         #[doc = #about]
         #[allow(
@@ -415,12 +458,17 @@ fn calls(module: &Module) -> Option<TokenStream> {
     })
 }
 
-/// Returns a parameter of a caller's method, and its value. A `String` can be given as `&str`.
-fn argument(Field { ident, ty, .. }: &Field) -> (TokenStream, TokenStream) {
-    let erase = quote!(::quorate_guest::__private::erase::<#ty>);
+/// Returns a parameter of a caller's method. A `String` can be given as `&str`.
+fn caller_parameter(Field { ident, ty, .. }: &Field) -> TokenStream {
     if is_named(ty, "String") {
-        (quote!(#ident: impl ::core::convert::Into<#ty>), quote!(#erase(#ident.into())))
+        quote!(#ident: impl ::core::convert::Into<#ty>)
     } else {
-        (quote!(#ident: #ty), quote!(#erase(#ident)))
+        quote!(#ident: #ty)
     }
+}
+
+/// Returns the type-erased value of a [`caller_parameter`].
+fn caller_argument(Field { ident, ty, .. }: &Field) -> TokenStream {
+    let erase = quote!(::quorate_guest::__private::erase::<#ty>);
+    if is_named(ty, "String") { quote!(#erase(#ident.into())) } else { quote!(#erase(#ident)) }
 }

@@ -1,4 +1,5 @@
-//! `#[derive(Key)]`.
+//! `#[derive(Key)]`: lets a struct be a key of the store. Its encoding is that of its fields, one
+//! after the other.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -15,6 +16,7 @@ pub(crate) fn derive(input: &DeriveInput) -> Result<TokenStream> {
             return Err(Error::new_spanned(ident, text));
         }
     };
+    // These paths get the span of the field's type, so that an error points to a field that cannot be a key.
     let mut encode = Vec::new();
     let mut decode = Vec::new();
     for (member, field) in fields.members().zip(fields) {

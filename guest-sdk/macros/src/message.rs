@@ -1,4 +1,5 @@
-//! Reads and expands keys, `#[message]` and `#[refused]`.
+//! The parts of `#[module]` for partitions and messages: parses the option `key` and the attribute
+//! `#[message]`, and generates the table of message handlers and `#[refused]` functions.
 
 use heck::ToKebabCase;
 use proc_macro2::{Span, TokenStream};
@@ -11,13 +12,20 @@ use syn::{Attribute, Error, Ident, ImplItemFn, LitStr, Meta, PatType, Result, To
 
 use crate::expand::call;
 use crate::field::{self, Field};
-use crate::module::{Module, is_named, is_unit, parameter, result, text_of};
+use crate::module::{Hook, Module, is_named, is_unit, parameter, result, text_of};
 
-/// The value of the option `key`.
+/// The value of the option `key`: the field path of the partition key in a call or a message.
 pub(crate) struct KeyPath {
     /// Names in JSON, with dots between them.
     path: String,
     span: Span,
+}
+
+/// The parameter of a command or query that has the partition key.
+pub(crate) struct KeyParameter {
+    pub(crate) index: usize,
+    /// The field path within the parameter. Empty if the parameter itself is the key.
+    pub(crate) path: String,
 }
 
 impl KeyPath {
@@ -34,10 +42,11 @@ impl KeyPath {
         Ok(Self { path: names.join("."), span })
     }
 
-    /// Returns the index of the parameter with which the path begins, and the rest of the path.
-    pub(crate) fn in_parameters(&self, parameters: &[Field]) -> Result<(usize, String)> {
+    /// Finds the parameter with which the path begins.
+    pub(crate) fn in_parameters(&self, parameters: &[Field]) -> Result<KeyParameter> {
         let (first, rest) = self.path.split_once('.').unwrap_or((&self.path, ""));
-        let Some(index) = parameters.iter().position(|it| it.ident.unraw() == first) else {
+        let index = parameters.iter().position(|parameter| parameter.ident.unraw() == first);
+        let Some(index) = index else {
             return Err(Error::new(self.span, format!("the function has no parameter `{first}`")));
         };
         let Field { ty, default, .. } = &parameters[index];
@@ -48,7 +57,7 @@ impl KeyPath {
                 "a key is a string or an integer that every call has",
             ));
         }
-        Ok((index, rest.to_owned()))
+        Ok(KeyParameter { index, path: rest.to_owned() })
     }
 }
 
@@ -56,10 +65,13 @@ impl KeyPath {
 pub(crate) struct Handler {
     pub(crate) ident: Ident,
     pub(crate) name: String,
+    /// The services that may send the message.
     from: Vec<String>,
     key: Option<KeyPath>,
     description: String,
+    /// True if the function takes the sender, `&Peer`, before the message.
     takes_peer: bool,
+    /// The type of the message.
     ty: Type,
 }
 
@@ -97,6 +109,7 @@ impl Handler {
         Ok(handler)
     }
 
+    /// Applies one option of the attribute.
     fn set(&mut self, option: &ParseNestedMeta<'_>) -> Result<()> {
         match text_of(&option.path).as_str() {
             "from" => self.from.push(option.value()?.parse::<LitStr>()?.value()),
@@ -107,6 +120,7 @@ impl Handler {
         Ok(())
     }
 
+    /// Returns the entry for the table of handlers.
     fn describe(&self) -> TokenStream {
         let Self { ident, name, from, key, description, takes_peer, ty } = self;
         let key = optional(key.as_ref().map(|KeyPath { path, .. }| quote!(#path)));
@@ -124,6 +138,7 @@ impl Handler {
     }
 }
 
+/// Returns the expression `Some(value)` or `None`.
 pub(crate) fn optional(value: Option<TokenStream>) -> TokenStream {
     match value {
         Some(value) => quote!(::core::option::Option::Some(#value)),
@@ -131,21 +146,25 @@ pub(crate) fn optional(value: Option<TokenStream>) -> TokenStream {
     }
 }
 
+/// Returns the table entry for a function with `#[refused]`.
+fn refusal_handler(hook: &Hook) -> TokenStream {
+    let outbox = &hook.subject;
+    let call = call(hook, &["__message", "__error"]);
+    quote!(::quorate_guest::__private::RefusalHandler {
+        message: #outbox.__message(),
+        run: |__cx, __values, __error| {
+            let __message = #outbox.__take(__values);
+            #call;
+            ::core::result::Result::Ok(())
+        },
+    })
+}
+
 /// Returns the constant `Module::__MESSAGING`, if the module has a key, a message or an outbox.
 pub(crate) fn messaging(module: &Module) -> Option<TokenStream> {
-    let outboxes = module.hooks.iter().filter(|hook| hook.kind == "refused").map(|hook| {
-        let (outbox, call) = (&hook.subject, call(hook, &["__message", "__error"]));
-        quote!(::quorate_guest::__private::RefusalHandler {
-            message: #outbox.__message(),
-            run: |__cx, __values, __error| {
-                let __message = #outbox.__take(__values);
-                #call;
-                ::core::result::Result::Ok(())
-            },
-        })
-    });
-    let outboxes: Vec<_> = outboxes.collect();
-    let has_key = module.commands.iter().chain(&module.queries).any(|it| it.key.is_some());
+    let outboxes: Vec<_> = module.hooks_of("refused").map(refusal_handler).collect();
+    let mut functions = module.commands.iter().chain(&module.queries);
+    let has_key = functions.any(|function| function.key.is_some());
     if !has_key && outboxes.is_empty() && module.handlers.is_empty() {
         return None;
     }

@@ -1,4 +1,8 @@
-//! Reads and checks the `impl` block of `#[module]`.
+//! Parses the `impl` block of `#[module]` into a [`Module`], and reports the author's mistakes.
+//! `expand.rs` generates the code from the result.
+//!
+//! An attribute makes a function one of three things: a [`Function`] that clients call, a [`Handler`]
+//! of messages, or a [`Hook`] that the cluster calls at an event.
 
 use heck::ToKebabCase;
 use proc_macro2::{Span, TokenStream};
@@ -14,7 +18,7 @@ use syn::{
 
 use crate::cron;
 use crate::field::{self, Field};
-use crate::message::{Handler, KeyPath};
+use crate::message::{Handler, KeyParameter, KeyPath};
 
 /// The attributes of hooks, and the parameters that follow the context.
 const HOOKS: [(&str, &[&str]); 11] = [
@@ -34,6 +38,7 @@ const HOOKS: [(&str, &[&str]); 11] = [
     ("migrate_down", &["step: MigrationStep"]),
 ];
 
+/// The options of `#[module]`, and the functions that have one of its attributes.
 pub(crate) struct Module {
     pub(crate) ty: Type,
     pub(crate) name: Option<LitStr>,
@@ -62,8 +67,7 @@ pub(crate) struct Function {
     pub(crate) is_open: bool,
     /// True if visitors and all users may call the query. It takes no `Sender`.
     pub(crate) is_public: bool,
-    /// The index of the parameter with the key, and the fields that lead to the key in it.
-    pub(crate) key: Option<(usize, String)>,
+    pub(crate) key: Option<KeyParameter>,
     pub(crate) description: String,
     pub(crate) parameters: Vec<Field>,
     pub(crate) result: Type,
@@ -77,6 +81,7 @@ pub(crate) enum Form {
     Unnamed,
 }
 
+/// A function with one of the attributes in [`HOOKS`].
 pub(crate) struct Hook {
     /// The name of the attribute.
     pub(crate) kind: &'static str,
@@ -84,7 +89,7 @@ pub(crate) struct Hook {
     /// The timers, jobs or outbox that the hook serves, the other state version of a migration, or the fields of a schedule.
     pub(crate) subject: TokenStream,
     pub(crate) migration: Option<MigrationSpan>,
-    /// The places of the parameters after the context.
+    /// The locations of the parameters after the context, for error messages.
     pub(crate) parameters: Vec<Span>,
     pub(crate) result: Type,
 }
@@ -99,7 +104,7 @@ pub(crate) struct MigrationSpan {
 }
 
 impl MigrationSpan {
-    /// `other_key` is required, and `own_key` is optional.
+    /// Parses `(from = 1, to = 3)`. The option `other_key` is required, and `own_key` is optional.
     fn parse(attribute: &Attribute, other_key: &str, own_key: &str) -> Option<Self> {
         let mut other = None;
         let mut own = None;
@@ -114,7 +119,8 @@ impl MigrationSpan {
                 Some(_) => Err(option.error("repeated option")),
             }
         });
-        let other = parsed.ok().and(other)?;
+        parsed.ok()?;
+        let other: u32 = other?;
         Some(Self { other, own: own.unwrap_or_else(|| other.saturating_add(1)) })
     }
 }
@@ -138,20 +144,31 @@ impl Module {
             hooks: Vec::new(),
         };
         let mut mistakes = Vec::new();
-        mistakes.extend(syn::meta::parser(|option| module.set(&option)).parse2(options).err());
+        let parsed = syn::meta::parser(|option| module.set(&option)).parse2(options);
+        if let Err(mistake) = parsed {
+            mistakes.push(mistake);
+        }
         if block.trait_.is_some() || !block.generics.params.is_empty() {
             let text = "`#[module]` belongs on a plain `impl Name`, without a trait or generics";
             mistakes.push(Error::new_spanned(&block.self_ty, text));
         }
         for item in &mut block.items {
             if let ImplItem::Fn(function) = item {
-                mistakes.extend(module.add(function).err());
+                if let Err(mistake) = module.add(function) {
+                    mistakes.push(mistake);
+                }
                 remove_attributes(function);
             }
         }
         (module, mistakes)
     }
 
+    /// Returns the hooks with this attribute, in the order of the source.
+    pub(crate) fn hooks_of(&self, kind: &'static str) -> impl Iterator<Item = &Hook> {
+        self.hooks.iter().filter(move |hook| hook.kind == kind)
+    }
+
+    /// Applies one option of `#[module(..)]`.
     fn set(&mut self, option: &ParseNestedMeta<'_>) -> Result<()> {
         match text_of(&option.path).as_str() {
             "name" => self.name = Some(option.value()?.parse()?),
@@ -182,6 +199,7 @@ impl Module {
         Ok(())
     }
 
+    /// Adds a function, if it has one of the attributes of a module.
     fn add(&mut self, function: &ImplItemFn) -> Result<()> {
         let mut attributes = function.attrs.iter().filter(|attribute| is_ours(attribute));
         let Some(attribute) = attributes.next() else { return Ok(()) };
@@ -198,14 +216,20 @@ impl Module {
         if kind == "message" {
             return self.add_handler(Handler::parse(attribute, function, &parameters)?);
         }
-        let function = Function::parse(attribute, function, &parameters)?;
+        self.add_function(Function::parse(attribute, function, &parameters)?, &kind)
+    }
+
+    /// `kind` is `command` or `query`.
+    fn add_function(&mut self, function: Function, kind: &str) -> Result<()> {
         let others = if kind == "query" { &mut self.queries } else { &mut self.commands };
         for other in others.iter() {
-            if let Some(name) = function.names().find(|name| other.names().any(|it| it == *name)) {
+            let is_taken = |name: &&String| other.names().any(|taken| taken == *name);
+            if let Some(name) = function.names().find(is_taken) {
                 let text = format!("the {kind} `{}` already has the name `{name}`", other.ident);
                 return Err(Error::new_spanned(&function.ident, text));
             }
-            if let Some(unnamed) = [other, &function].iter().find(|it| it.form == Form::Unnamed) {
+            let both = [other, &function];
+            if let Some(unnamed) = both.iter().find(|function| function.form == Form::Unnamed) {
                 let text =
                     format!("with a second {kind}, each needs a name: remove `unnamed` here");
                 return Err(Error::new_spanned(&unnamed.ident, text));
@@ -269,6 +293,7 @@ impl Function {
             let text = "`public` is only for queries, and includes `users`";
             return Err(Error::new_spanned(attribute, text));
         }
+        // The sender is not among the parameters that a client sends.
         let parameters = match parameters {
             _ if !function.is_open => parameters,
             [sender, rest @ ..] if is_named(&sender.ty, "Sender") => rest,
@@ -358,14 +383,13 @@ impl Hook {
 
 /// Returns the fields of `quorate_guest::__private::Schedule`, without its function.
 fn schedule(function: &Ident, expression: &LitStr) -> Result<TokenStream> {
-    let (name, text) = (function.unraw().to_string().to_kebab_case(), expression.value());
-    let cron::Expression { fields, offset, yearly, dated } =
-        cron::parse(&text).map_err(|cause| {
-            Error::new_spanned(
-                expression,
-                format!("the schedule {name} cannot run at {text:?}: {cause}"),
-            )
-        })?;
+    let name = function.unraw().to_string().to_kebab_case();
+    let text = expression.value();
+    let parsed = cron::parse(&text).map_err(|cause| {
+        let message = format!("the schedule {name} cannot run at {text:?}: {cause}");
+        Error::new_spanned(expression, message)
+    });
+    let cron::Expression { fields, offset, yearly, dated } = parsed?;
     let zone = quote!(::quorate_guest::__private::TimeZone {
         offset: #offset,
         yearly: &[#(#yearly),*],
@@ -395,9 +419,10 @@ fn remove_attributes(function: &mut ImplItemFn) {
     function.attrs.push(syn::parse_quote!(#[inline(never)]));
     for input in &mut function.sig.inputs {
         if let FnArg::Typed(parameter) = input {
-            parameter
-                .attrs
-                .retain(|it| !it.path().is_ident("doc") && !it.path().is_ident("default"));
+            parameter.attrs.retain(|attribute| {
+                let path = attribute.path();
+                !path.is_ident("doc") && !path.is_ident("default")
+            });
         }
     }
 }
@@ -426,19 +451,21 @@ fn parameters<'a>(signature: &'a Signature, kind: &str) -> Result<Vec<&'a PatTyp
         FnArg::Typed(parameter) => Some(parameter),
         FnArg::Receiver(_) => None,
     });
-    let (expected, text) = match kind {
-        "query" => (
-            (false, "ReadContext"),
-            "a query only reads, so its first parameter is `cx: &ReadContext`",
-        ),
-        _ => ((true, "Context"), "the first parameter must be `cx: &mut Context<Self>`"),
+    let is_query = kind == "query";
+    let context_type = if is_query { "ReadContext" } else { "Context" };
+    let needs_mut = !is_query;
+    let text = if is_query {
+        "a query only reads, so its first parameter is `cx: &ReadContext`"
+    } else {
+        "the first parameter must be `cx: &mut Context<Self>`"
     };
     let Some(context) = parameters.next() else {
         return Err(Error::new_spanned(&signature.ident, text));
     };
     match ungrouped(&context.ty) {
-        Type::Reference(it)
-            if it.mutability.is_some() == expected.0 && is_named(&it.elem, expected.1) =>
+        Type::Reference(reference)
+            if reference.mutability.is_some() == needs_mut
+                && is_named(&reference.elem, context_type) =>
         {
             Ok(parameters.collect())
         }
@@ -456,7 +483,8 @@ pub(crate) fn parameter(parameter: &PatType) -> Result<Field> {
         let text = "a parameter needs an owned type, such as `String` or `Vec<T>`";
         return Err(Error::new_spanned(ty, text));
     }
-    let default = match parameter.attrs.iter().find(|it| it.path().is_ident("default")) {
+    let attribute = parameter.attrs.iter().find(|attribute| attribute.path().is_ident("default"));
+    let default = match attribute {
         None => None,
         Some(attribute) if matches!(attribute.meta, Meta::Path(_)) => {
             Some(quote_spanned!(ty.span()=> ::core::default::Default::default()))

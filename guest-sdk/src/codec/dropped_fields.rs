@@ -1,21 +1,30 @@
-//! Finds a field of an argument, a result or a message that the module would not see.
+//! Finds a field of incoming JSON that decoding would silently ignore, such as a misspelt one.
 //!
-//! serde does not tell which fields it has ignored, least of all in flattened and tagged types. So the JSON is
-//! compared with that of the value that was read. A field that is missing there may still be known, by an alias or
-//! because its default is not written. It is unknown if nonsense in its place changes nothing.
+//! serde does not report ignored fields, least of all in flattened and tagged types. So this file
+//! finds them in two steps:
+//!
+//! 1. Encode the decoded value again, and compare this JSON, `kept`, with the JSON that was `sent`.
+//!    A field that is missing or empty in `kept` is a suspect.
+//! 2. A suspect may still be known: by an alias, or because its default is not written. So *probe*
+//!    it: replace its value in `sent` by nonsense, and decode again. If the result is the same, the
+//!    field is ignored.
+//!
+//! Each probe decodes the whole value, so the search avoids repeating probes for similar objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::value::RawValue;
 
+/// A value that hardly any type accepts.
 const NONSENSE: &str = r#"[{"":[0.5]}]"#;
-/// The defaults of a field that is written, but never read.
+/// The usual defaults. A field that is written but never read has one of them in `kept`.
 const EMPTY: [&str; 6] = ["null", "false", "0", "\"\"", "[]", "{}"];
-/// A field with more values that are not written is never written. An object with more new names may be a map.
+/// Maximum number of probes for one field. An object with more suspects than this may be a map.
 const PROBES_MAX: usize = 8;
 
 type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
+/// Decodes JSON, and encodes the value again. Returns `None` if either step fails.
 type Reread<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The treatment of an unknown field that is `null`.
@@ -42,8 +51,8 @@ pub(crate) fn refuse(
     }
 }
 
-/// Returns the path of a field of `sent` that reading ignores. `reread` reads JSON and writes it again, and has made
-/// `kept` from `sent`.
+/// Returns the path of a field of `sent` that decoding ignores, such as `lines.0.extra`. `kept` is
+/// the result of `reread(sent)`.
 pub(crate) fn find(
     sent: &str,
     kept: &str,
@@ -51,8 +60,10 @@ pub(crate) fn find(
     null: UnknownNull,
 ) -> Option<String> {
     let mut search =
-        Search { sent, kept, reread, null, probed: BTreeMap::new(), structs: BTreeMap::new() };
-    Some(search.within(sent.trim(), kept)?[1..].to_owned())
+        Search { sent, kept, reread, null, probed: BTreeMap::new(), is_struct: BTreeMap::new() };
+    let path = search.within(sent.trim(), kept)?;
+    // Remove the leading dot.
+    Some(path[1..].to_owned())
 }
 
 struct Search<'a> {
@@ -60,95 +71,124 @@ struct Search<'a> {
     kept: &'a str,
     reread: Reread<'a>,
     null: UnknownNull,
-    /// Each probe reads the whole value, so it stands for the same field of all objects with the same names.
-    /// Each of these cases has the values that were not written.
+    /// The probes so far. Objects with the same field names probably have the same type, so they
+    /// share an entry for each field. The set has the probed values that were missing in `kept`, and
+    /// the empty string for all others.
     probed: BTreeMap<String, BTreeSet<String>>,
-    /// Whether an object with these names ignores a further one.
-    structs: BTreeMap<String, bool>,
+    /// The results of [`Search::ignores_new_field`], by the field names of the object.
+    is_struct: BTreeMap<String, bool>,
 }
 
 impl Search<'_> {
-    /// `given` is a part of `sent`, and `counterpart` is what became of it.
+    /// Searches `sent`, which is a slice of the whole `self.sent`. `kept` is what became of this
+    /// part, or empty if that is unknown. Returns a path with a leading dot.
     #[inline(never)]
-    fn within(&mut self, given: &str, counterpart: &str) -> Option<String> {
-        if given == counterpart {
+    fn within(&mut self, sent: &str, kept: &str) -> Option<String> {
+        if sent == kept {
             return None;
         }
-        if given.starts_with('{') {
-            let [fields, others] =
-                [given, counterpart].map(|it| serde_json::from_str(it).unwrap_or_default());
-            return self.within_object(given, &fields, &others);
+        if sent.starts_with('{') {
+            return self.within_object(sent, &fields_of(sent), &fields_of(kept));
         }
-        if !given.starts_with('[') {
+        if !sent.starts_with('[') {
             return None;
         }
-        let [items, others]: [Vec<&RawValue>; 2] =
-            [given, counterpart].map(|it| serde_json::from_str(it).unwrap_or_default());
-        items.iter().enumerate().find_map(|(at, item)| {
-            let inner = self.within(item.get(), others.get(at).map_or("", |it| it.get()))?;
-            Some(format!(".{at}{inner}"))
-        })
-    }
-
-    #[inline(never)]
-    fn within_object(
-        &mut self,
-        object: &str,
-        given: &Fields<'_>,
-        others: &Fields<'_>,
-    ) -> Option<String> {
-        let may_be_dropped =
-            |name: &String| others.get(name).is_none_or(|it| EMPTY.contains(&it.get()));
-        // A map keeps all its keys, although it may spell them differently.
-        let is_map = given.keys().filter(|name| may_be_dropped(name)).count() > PROBES_MAX
-            && given.len() == others.len()
-            && !self.ignores_new_field(object, given);
-        for (name, value) in given {
-            let (value, other) = (value.get(), others.get(name).map(|it| it.get()));
-            if other == Some(value) || (value == "null" && self.null == UnknownNull::Ignored) {
-                continue;
-            }
-            // The field has been written under another name, if at all.
-            let counterpart = other.or_else(|| {
-                let added = others
-                    .iter()
-                    .take_while(|_| !is_map)
-                    .filter(|(name, _)| !given.contains_key(*name));
-                added
-                    .map(|(_, it)| it.get())
-                    .min_by_key(|it| (*it != value, it.len().abs_diff(value.len())))
-            });
-            if !is_map && may_be_dropped(name) {
-                let case = format!("{name:?} {:?} {:?}", given.keys(), others.keys());
-                let unwritten = if counterpart.is_none() { value } else { "" };
-                let seen = self.probed.entry(case).or_default();
-                let is_new = seen.len() < PROBES_MAX && seen.insert(unwritten.to_owned());
-                if is_new && self.is_unchanged(value, NONSENSE) {
-                    return Some(format!(".{name}"));
-                }
-            }
-            if let Some(inner) = self.within(value, counterpart.unwrap_or_default()) {
-                return Some(format!(".{name}{inner}"));
+        let sent_items = items_of(sent);
+        let kept_items = items_of(kept);
+        for (index, sent_item) in sent_items.iter().enumerate() {
+            let kept_item = kept_items.get(index).map_or("", |item| item.get());
+            if let Some(path) = self.within(sent_item.get(), kept_item) {
+                return Some(format!(".{index}{path}"));
             }
         }
         None
     }
 
+    /// `sent` has the fields of `object`.
+    #[inline(never)]
+    fn within_object(
+        &mut self,
+        object: &str,
+        sent: &Fields<'_>,
+        kept: &Fields<'_>,
+    ) -> Option<String> {
+        let is_suspect =
+            |name: &String| kept.get(name).is_none_or(|value| EMPTY.contains(&value.get()));
+        let suspects = sent.keys().filter(|name| is_suspect(name)).count();
+        // A map keeps all its keys, although it may spell them differently.
+        let is_map = suspects > PROBES_MAX
+            && sent.len() == kept.len()
+            && !self.ignores_new_field(object, sent);
+
+        for (name, sent_value) in sent {
+            let sent_value = sent_value.get();
+            let mut kept_value = kept.get(name).map(|value| value.get());
+            let is_harmless_null = sent_value == "null" && self.null == UnknownNull::Ignored;
+            if kept_value == Some(sent_value) || is_harmless_null {
+                continue;
+            }
+            if kept_value.is_none() && !is_map {
+                kept_value = guess_renamed(sent_value, sent, kept);
+            }
+            if !is_map && is_suspect(name) {
+                let case = format!("{name:?} {:?} {:?}", sent.keys(), kept.keys());
+                let lost_value = if kept_value.is_none() { sent_value } else { "" };
+                if self.register_probe(case, lost_value) && self.is_unchanged(sent_value, NONSENSE)
+                {
+                    return Some(format!(".{name}"));
+                }
+            }
+            if let Some(path) = self.within(sent_value, kept_value.unwrap_or_default()) {
+                return Some(format!(".{name}{path}"));
+            }
+        }
+        None
+    }
+
+    /// Returns false if this probe was made before, or if its field has had enough probes.
+    fn register_probe(&mut self, case: String, lost_value: &str) -> bool {
+        let values = self.probed.entry(case).or_default();
+        values.len() < PROBES_MAX && values.insert(lost_value.to_owned())
+    }
+
+    /// Returns true if an additional field in `object` changes nothing. A map would keep or refuse it.
     fn ignores_new_field(&mut self, object: &str, fields: &Fields<'_>) -> bool {
         let names = format!("{:?}", fields.keys());
-        let known = self.structs.get(&names).copied();
-        let start = format!(r#"{{"\u0000":{NONSENSE},"#);
-        let is_ignored = known.unwrap_or_else(|| self.is_unchanged(&object[..1], &start));
-        self.structs.insert(names, is_ignored);
+        if let Some(is_ignored) = self.is_struct.get(&names) {
+            return *is_ignored;
+        }
+        let opening_brace = &object[..1];
+        let with_new_field = format!(r#"{{"\u0000":{NONSENSE},"#);
+        let is_ignored = self.is_unchanged(opening_brace, &with_new_field);
+        self.is_struct.insert(names, is_ignored);
         is_ignored
     }
 
-    /// Returns true if the same value is read with `replacement` in the place of `part`.
+    /// Returns true if `sent` decodes to the same value after its slice `part` is replaced.
     fn is_unchanged(&self, part: &str, replacement: &str) -> bool {
         let start = part.as_ptr().addr() - self.sent.as_ptr().addr();
-        let changed = [&self.sent[..start], replacement, &self.sent[start + part.len()..]].concat();
+        let end = start + part.len();
+        let changed = [&self.sent[..start], replacement, &self.sent[end..]].concat();
         (self.reread)(&changed).as_deref() == Some(self.kept)
     }
+}
+
+/// Returns the fields of an object, and none for any other JSON.
+fn fields_of(json: &str) -> Fields<'_> {
+    serde_json::from_str(json).unwrap_or_default()
+}
+
+/// Returns the items of an array, and none for any other JSON.
+fn items_of(json: &str) -> Vec<&RawValue> {
+    serde_json::from_str(json).unwrap_or_default()
+}
+
+/// Guesses what became of a value that may have been sent under an alias. Among the fields that only
+/// `kept` has, prefers an equal value, and then the one with the most similar length.
+fn guess_renamed<'a>(value: &str, sent: &Fields<'_>, kept: &Fields<'a>) -> Option<&'a str> {
+    let new_fields = kept.iter().filter(|(name, _)| !sent.contains_key(*name));
+    let candidates = new_fields.map(|(_, &candidate)| candidate.get());
+    candidates.min_by_key(|candidate| (*candidate != value, candidate.len().abs_diff(value.len())))
 }
 
 #[cfg(test)]
@@ -207,16 +247,18 @@ mod tests {
 
     #[test]
     fn each_alias_costs_one_read() {
-        let counts: BTreeMap<_, _> = (0..500).map(|it| (it.to_string(), it)).collect();
+        let counts: BTreeMap<_, _> = (0..500).map(|number| (number.to_string(), number)).collect();
         let items: Vec<_> =
-            (0..500).map(|it| json!({ "kind": "Book", "name": it.to_string() })).collect();
-        let (sent, reads) = (json!({ "counts": counts, "items": items }).to_string(), Cell::new(0));
+            (0..500).map(|number| json!({ "kind": "Book", "name": number.to_string() })).collect();
+        let sent = json!({ "counts": counts, "items": items }).to_string();
+        let reads = Cell::new(0);
         let counted = |json: &str| {
             reads.set(reads.get() + 1);
             reread(json)
         };
         let found = find(&sent, &reread(&sent).unwrap(), &counted, UnknownNull::Refused);
-        assert_eq!((found, reads.get()), (None, 3));
+        assert_eq!(found, None);
+        assert_eq!(reads.get(), 3);
     }
 
     #[test]

@@ -1,7 +1,12 @@
-//! Looks at a value as serde sees it, to tell whether a format keeps the value.
+//! A serde `Serializer` that writes nothing, but reduces a value to one number. The codecs use it to
+//! tell whether a value survives encoding and decoding. It has two modes:
 //!
-//! Stored types need no `PartialEq`. So a value is compared with its decoded copy by a fingerprint of all that
-//! `Serialize` shows: names, kinds of numbers, and each `Some`.
+//! - [`fingerprint`] hashes all that `Serialize` shows: names, kinds of numbers, and each `Some`.
+//!   Stored types need not implement `PartialEq`, so a value is compared with its decoded copy by
+//!   this hash.
+//! - [`count_options`] only counts the `Some`s, which JSON can lose: it writes `Some(None)` as `null`.
+//!
+//! Both modes fail for a part that the format cannot represent, such as NaN in JSON.
 
 use std::fmt;
 
@@ -40,6 +45,7 @@ impl ser::Error for Unfit {
     }
 }
 
+/// The fingerprint of a value, or the number of its `Some`s.
 type Inspected = Result<u64, Unfit>;
 
 /// Returns the fingerprint of a value. The order of elements does not count, because a `HashSet` has none.
@@ -53,9 +59,11 @@ pub(super) fn count_options<T: Serialize>(value: &T, format: Format) -> Inspecte
     value.serialize(Inspector::<false> { format, depth: 0 })
 }
 
+/// Computes a fingerprint if `HASHES` is true, and otherwise counts the `Some`s.
 #[derive(Clone, Copy)]
 struct Inspector<const HASHES: bool> {
     format: Format,
+    /// The number of JSON arrays and objects around the current value.
     depth: u32,
 }
 
@@ -77,6 +85,7 @@ enum Kind {
 }
 
 impl<const HASHES: bool> Inspector<HASHES> {
+    /// Combines two results: as a hash, or as a sum of counts.
     fn mix(first: u64, second: u64) -> u64 {
         if !HASHES {
             return first + second;
@@ -85,6 +94,7 @@ impl<const HASHES: bool> Inspector<HASHES> {
         product ^ (product >> 32)
     }
 
+    /// Returns the result for a value without parts. It contains no `Some`, so its count is 0.
     fn scalar(kind: u64, bits: u64) -> u64 {
         if HASHES { Self::mix(kind, bits) } else { 0 }
     }
@@ -94,6 +104,7 @@ impl<const HASHES: bool> Inspector<HASHES> {
             return 0;
         }
         let (words, rest) = bytes.as_chunks::<8>();
+        // The leading 1 tells trailing bytes of different lengths apart.
         let last = rest.iter().fold(1, |word, byte| word << 8 | u64::from(*byte));
         let words = words.iter().map(|word| u64::from_le_bytes(*word));
         words.fold(Self::mix(kind as u64, last), Self::mix)
@@ -107,6 +118,7 @@ impl<const HASHES: bool> Inspector<HASHES> {
         Self::scalar(Self::name(name), index.into())
     }
 
+    /// JSON has no encoding for NaN and infinity.
     fn float(self, kind: Kind, bits: u64, is_finite: bool) -> Inspected {
         if !is_finite && self.format == Format::Json {
             return Err(Unfit { cause: "a number is NaN or infinite", field: None });
@@ -114,7 +126,8 @@ impl<const HASHES: bool> Inspector<HASHES> {
         Ok(Self::scalar(kind as u64, bits))
     }
 
-    /// Begins a value with parts, which are `levels` deeper in JSON.
+    /// Begins a value with parts. `start` is the result for its kind or name. In JSON, the parts are
+    /// `levels` deeper than the value: 2 for a variant such as `{"Name":[..]}`, and otherwise 1.
     fn open(self, start: u64, levels: u32) -> Result<Parts<HASHES>, Unfit> {
         let depth = self.depth + levels;
         if HASHES && depth > JSON_DEPTH_MAX && self.format == Format::Json {
@@ -124,12 +137,17 @@ impl<const HASHES: bool> Inspector<HASHES> {
     }
 }
 
+/// Implements the `Serializer` methods for integers. The hash covers the width, the signedness and
+/// the value.
 macro_rules! integers {
     ($($method:ident: $type:ty),*) => {$(
         fn $method(self, value: $type) -> Inspected {
-            let kind = u64::from(<$type>::BITS) + u64::from(<$type>::MIN != 0);
+            let is_signed = <$type>::MIN != 0;
+            let kind = u64::from(<$type>::BITS) + u64::from(is_signed);
             let bits = value as i128;
-            Ok(Self::scalar(kind ^ (bits >> 64 << 8) as u64 ^ (bits >> 120) as u64, bits as u64))
+            // The upper 64 bits are folded into the kind, mostly above its byte.
+            let upper = (bits >> 64 << 8) as u64 ^ (bits >> 120) as u64;
+            Ok(Self::scalar(kind ^ upper, bits as u64))
         }
     )*};
 }
@@ -190,7 +208,8 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Inspected {
-        Ok(Self::mix(if HASHES { Kind::Some as u64 } else { 1 }, value.serialize(self)?))
+        let own = if HASHES { Kind::Some as u64 } else { 1 };
+        Ok(Self::mix(own, value.serialize(self)?))
     }
 
     fn serialize_unit(self) -> Inspected {
@@ -265,7 +284,9 @@ impl<const HASHES: bool> Serializer for Inspector<HASHES> {
 /// The elements, entries or fields of a value.
 struct Parts<const HASHES: bool> {
     inspector: Inspector<HASHES>,
+    /// The result for the kind or name of the whole value.
     start: u64,
+    /// The sum of the results for the parts so far. A sum does not depend on their order.
     sum: u64,
     /// The key or the name of the next part.
     key: u64,
@@ -283,6 +304,7 @@ impl<const HASHES: bool> Parts<HASHES> {
     }
 }
 
+/// Implements one of serde's traits for compound values, with these methods and `end`.
 macro_rules! parts {
     ($trait:ident, $($methods:tt)*) => {
         impl<const HASHES: bool> ser::$trait for Parts<HASHES> {
@@ -298,6 +320,7 @@ macro_rules! parts {
     };
 }
 
+/// Implements the traits whose parts have no names.
 macro_rules! elements {
     ($($trait:ident::$method:ident),*) => {$(
         parts! {
@@ -309,6 +332,7 @@ macro_rules! elements {
     )*};
 }
 
+/// Implements the traits whose parts are named fields.
 macro_rules! fields {
     ($($trait:ident),*) => {$(
         parts! {

@@ -1,17 +1,28 @@
-//! Finds the numbers of a payload that decoding has rounded.
+//! Finds a number of a payload that decoding has rounded.
 //!
-//! serde_json passes an integer beyond 64 bits, and each fraction, as an `f64` to types that take any number, such
-//! as `serde_json::Value` and `Decimal`.
+//! Some types take any number, such as `serde_json::Value` and `Decimal`. serde_json gives them an
+//! `f64` for each fraction and each integer beyond 64 bits, which loses digits. So if a payload has a
+//! long number, the decoded value is encoded again, and the digits are compared.
+//!
+//! Every payload is checked, so the search for long numbers does not parse the JSON.
 
 use super::Malformed;
 
-/// An `f64` keeps each number that has fewer characters.
+/// A number with fewer characters than this is exact in an `f64`.
 const LONG: usize = 17;
 
-/// A text that looks like a number, also within a string.
+/// A run of characters that looks like a number. It may be inside a string.
 struct Number<'a> {
     text: &'a str,
+    /// True if a quote precedes it, as in the encoding of a `Decimal`.
     begins_string: bool,
+}
+
+/// A number in the JSON of the decoded value.
+struct KeptNumber<'a> {
+    /// See [`Number::nearest`].
+    nearest: u64,
+    number: Number<'a>,
 }
 
 impl Number<'_> {
@@ -38,7 +49,10 @@ impl Number<'_> {
     }
 }
 
-/// Returns the numbers with at least `length` characters. Between them, reads one byte in `length`.
+/// Returns the numbers with at least `length` characters.
+///
+/// Such a number cannot hide between two bytes that are `length` apart. So the search jumps by that
+/// distance, and looks to both sides only when it lands on a character of a number.
 fn numbers(json: &[u8], length: usize) -> impl Iterator<Item = Number<'_>> {
     let is_part = |byte: &&u8| matches!(byte, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
     let mut at = length - 1;
@@ -68,21 +82,32 @@ pub(super) fn check(json: &[u8], encode: &dyn Fn() -> Vec<u8>) -> Result<(), Mal
         return Ok(());
     }
     let encoded = encode();
-    let mut kept: Vec<_> =
-        numbers(&encoded, 1).filter_map(|it| Some((it.nearest()?, it))).collect();
-    kept.sort_unstable_by_key(|(nearest, _)| *nearest);
-    for sent in long {
-        let Some(nearest) = sent.nearest() else { continue };
-        let from = kept.partition_point(|(other, _)| *other < nearest);
-        let mut near = kept[from..].iter().take_while(|(other, _)| *other == nearest);
-        if near.clone().any(|(_, it)| it.significant_digits().eq(sent.significant_digits())) {
-            continue;
-        }
-        // A fraction that became a float is as near as its type allows. A decimal is a string.
-        if let Some((_, rounded)) = near.find(|(_, it)| sent.is_integer() || it.begins_string) {
-            let (sent, rounded) = (sent.text, rounded.text);
-            return Err(Malformed::new(format!("{sent:.60} would be rounded to {rounded}")));
+    let mut kept = Vec::new();
+    for number in numbers(&encoded, 1) {
+        if let Some(nearest) = number.nearest() {
+            kept.push(KeptNumber { nearest, number });
         }
     }
-    Ok(())
+    kept.sort_unstable_by_key(|kept| kept.nearest);
+    long.try_for_each(|sent| check_one(&sent, &kept))
+}
+
+/// Fails if `sent` appears only as a rounded copy among the `kept` numbers, which are sorted.
+fn check_one(sent: &Number<'_>, kept: &[KeptNumber<'_>]) -> Result<(), Malformed> {
+    let Some(nearest) = sent.nearest() else { return Ok(()) };
+    // The copies of a number have the same nearest `f64`, whether they are rounded or not.
+    let first = kept.partition_point(|kept| kept.nearest < nearest);
+    let copies = kept[first..].iter().take_while(|kept| kept.nearest == nearest);
+    let mut copies = copies.map(|kept| &kept.number);
+    if copies.clone().any(|copy| copy.significant_digits().eq(sent.significant_digits())) {
+        return Ok(());
+    }
+    // A fraction that became a float is as exact as its type allows. So only an integer or a
+    // decimal, which is encoded as a string, counts as rounded.
+    match copies.find(|copy| sent.is_integer() || copy.begins_string) {
+        Some(rounded) => {
+            Err(Malformed::new(format!("{:.60} would be rounded to {}", sent.text, rounded.text)))
+        }
+        None => Ok(()),
+    }
 }

@@ -1,4 +1,8 @@
-//! Reads a timestamp, which JSON may give as a number or as text.
+//! Deserializes a [`Timestamp`](crate::Timestamp).
+//!
+//! Clients may send a timestamp as microseconds, or as a string such as `2020-01-02T03:04:05Z`. In
+//! stored data it is always a number. serde cannot pass a mode down to a field, so a thread-local
+//! flag says when stored data is being read.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -14,9 +18,10 @@ thread_local! {
     static IS_STORED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `read`, in which a timestamp is only a number, as the store has it.
+/// Runs `read`, which decodes stored data. Meanwhile, only numbers count as timestamps.
 #[inline]
 pub(crate) fn as_stored<T>(read: impl FnOnce() -> T) -> T {
+    /// Restores the previous value of the flag, even after a panic.
     struct Restore(bool);
 
     impl Drop for Restore {
@@ -38,7 +43,8 @@ pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
 }
 
 struct TimeVisitor {
-    /// serde tells only by the name of this type where the value stands.
+    /// The type name of the deserializer. It is the only hint whether the value is the key of a map
+    /// (`MapKey` of serde_json), or is tried as a variant of an untagged enum (`ContentRef` of serde).
     deserializer: &'static str,
 }
 
@@ -58,15 +64,16 @@ impl Visitor<'_> for TimeVisitor {
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<u64, E> {
-        match text.parse() {
-            // JSON quotes the number in the key of a map.
-            Ok(micros) if self.deserializer.contains("MapKey") => Ok(micros),
-            // In an untagged enum, the text may belong to another variant.
-            _ if self.deserializer.contains("ContentRef") => {
-                Err(E::invalid_type(Unexpected::Str(text), &"microseconds since 1970"))
-            }
-            _ => parse_time(text)
-                .map_err(|expected| E::invalid_value(Unexpected::Str(text), &expected)),
+        // JSON quotes a number that is the key of a map.
+        if let Ok(micros) = text.parse::<u64>()
+            && self.deserializer.contains("MapKey")
+        {
+            return Ok(micros);
         }
+        // In an untagged enum, the string may be meant for a different variant.
+        if self.deserializer.contains("ContentRef") {
+            return Err(E::invalid_type(Unexpected::Str(text), &"microseconds since 1970"));
+        }
+        parse_time(text).map_err(|expected| E::invalid_value(Unexpected::Str(text), &expected))
     }
 }

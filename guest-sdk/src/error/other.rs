@@ -1,4 +1,4 @@
-//! Errors of other crates, which `?` converts.
+//! Lets `?` convert the errors of `std` and of other crates to an [`Error`].
 
 use std::fmt;
 
@@ -26,7 +26,8 @@ impl Error {
     }
 }
 
-// One implementation for all errors would conflict with `From<Error> for Error`, because this type is one of them.
+// A blanket implementation for all error types would conflict with `From<Error> for Error`, because
+// `Error` is one of them. So each type is listed.
 macro_rules! other_errors {
     ($($(#[$condition:meta])* $type:ty,)*) => {$(
         $(#[$condition])*
@@ -65,7 +66,10 @@ other_errors! {
 /// An [`Error`] in the box keeps its code.
 impl From<Box<dyn std::error::Error>> for Error {
     fn from(error: Box<dyn std::error::Error>) -> Self {
-        error.downcast().map_or_else(Self::other, |own| *own)
+        match error.downcast::<Self>() {
+            Ok(own) => *own,
+            Err(other) => Self::other(other),
+        }
     }
 }
 

@@ -1,4 +1,8 @@
-//! The JSON of calls and their results (docs/reference/rust.md, "Commands and queries").
+//! Encodes and decodes the commands and queries of a `#[module]` (docs/reference/rust.md, "Commands
+//! and queries").
+//!
+//! The macro generates no enum of commands. It writes a table of [`Function`]s, and a [`Call`] is an
+//! index into this table, with type-erased arguments. This file implements serde for it by hand.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -42,10 +46,12 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
         &Self::FUNCTIONS[self.index]
     }
 
+    /// Returns the partition key of the call, if its function has one.
     fn key(&self) -> crate::Result<Option<String>> {
         let Some((index, path)) = self.function().key else { return Ok(None) };
-        let json = self.function().parameters[index].ty.encode(&*self.arguments[index]);
-        place::key_in(json.map_err(|error| codec::not_json(&error))?.get(), path).map(Some)
+        let ty = &self.function().parameters[index].ty;
+        let json = ty.encode(&*self.arguments[index]).map_err(|error| codec::not_json(&error))?;
+        place::key_in(json.get(), path).map(Some)
     }
 
     /// Returns the index of the function, the function, and its arguments.
@@ -55,23 +61,25 @@ impl<M: Module, const IS_QUERY: bool> Call<M, IS_QUERY> {
 
     /// Encodes the call. The function must return `T`.
     pub fn typed<T>(self) -> TypedCall<T> {
-        let (payload, key) = match self.key() {
-            Ok(key) => (self.payload(), key),
-            Err(error) => (Err(error), None),
-        };
-        TypedCall::new(payload, key, &self.function().result)
+        let result = &self.function().result;
+        match self.key() {
+            Ok(key) => TypedCall::new(self.payload(), key, result),
+            Err(error) => TypedCall::new(Err(error), None, result),
+        }
     }
 
-    /// Fails if the module would receive other arguments.
+    /// Encodes the call. Fails if an `Option` in the arguments would arrive changed.
     fn payload(&self) -> crate::Result<Vec<u8>> {
         let json = codec::to_json(self)?;
-        // Only options are compared: a module may refuse or tidy its arguments when it decodes them.
+        // Only the `Some`s are counted: a module may refuse or normalise its arguments when it
+        // decodes them, so the values need not be equal.
         let Ok(received) = codec::from_json::<Self>(&json) else { return Ok(json) };
+        let parameters = self.function().parameters;
         let arguments = self.arguments.iter().zip(&received.arguments);
-        for (Field { name, ty, .. }, (sent, received)) in
-            self.function().parameters.iter().zip(arguments)
-        {
-            let cause = match (ty.count_options)(&**received).cmp(&(ty.count_options)(&**sent)) {
+        for (Field { name, ty, .. }, (sent, received)) in parameters.iter().zip(arguments) {
+            let options_received = (ty.count_options)(&**received);
+            let options_sent = (ty.count_options)(&**sent);
+            let cause = match options_received.cmp(&options_sent) {
                 Ordering::Less => "a `Some` of `None`, `()` or null would arrive as `None`",
                 Ordering::Greater if M::__IS_STRICT => {
                     "a `None` would arrive as `Some`: check `default` and `skip_serializing_if`"
@@ -92,7 +100,8 @@ impl<M: Module> Call<M, false> {
         }
         // A command without a key may write what belongs to any key.
         let place = place::rely_on(cx)?;
-        self.key()?.map_or(Ok(()), |key| place::check_key(place.as_ref(), &key))
+        let Some(key) = self.key()? else { return Ok(()) };
+        place::check_key(place.as_ref(), &key)
     }
 }
 
@@ -102,7 +111,8 @@ impl<M: Module> Call<M, true> {
         if const { M::__MESSAGING.is_none() } {
             return Ok(());
         }
-        self.key()?.map_or(Ok(()), |key| place::check_key(cx.place()?.as_ref(), &key))
+        let Some(key) = self.key()? else { return Ok(()) };
+        place::check_key(cx.place()?.as_ref(), &key)
     }
 }
 
@@ -142,19 +152,28 @@ fn serialize<S: Serializer>(
 
 impl<'de, M: Module, const IS_QUERY: bool> Deserialize<'de> for Call<M, IS_QUERY> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (index, json) = match Self::FUNCTIONS {
+        let RawCall { index, json } = match Self::FUNCTIONS {
             [Function { form: Form::Unnamed, parameters: [], .. }] => {
-                <()>::deserialize(deserializer).map(|()| (0, Vec::new()))?
+                <()>::deserialize(deserializer)?;
+                RawCall { index: 0, json: Vec::new() }
             }
             [Function { form: Form::Unnamed, .. }] => {
-                (0, vec![Some(<&RawValue>::deserialize(deserializer)?)])
+                let argument = <&RawValue>::deserialize(deserializer)?;
+                RawCall { index: 0, json: vec![Some(argument)] }
             }
             functions => deserializer.deserialize_any(CallVisitor(functions))?,
         };
-        // Not in the visitor, where serde would add a position that does not belong to the value.
+        // Decode outside of the visitor. In it, serde would add a misleading position to an error.
         let arguments = decode(&Self::FUNCTIONS[index], &json, M::__IS_STRICT);
         Ok(Self::new(index, arguments.map_err(de::Error::custom)?))
     }
+}
+
+/// A call whose arguments are not decoded yet.
+struct RawCall<'de> {
+    /// The index of the function.
+    index: usize,
+    json: ArgumentsJson<'de>,
 }
 
 /// The JSON of each parameter that the client has sent. The list may end early.
@@ -177,7 +196,8 @@ fn decode(
     }
 }
 
-/// Decodes an argument that the client could have left out.
+/// Decodes an argument that the client could have left out. So `null` is a value here: for an
+/// `Option<Option<T>>`, it is `Some(None)`.
 fn decode_present(ty: &ValueType, json: &str) -> Result<AnyValue, String> {
     if json == "null"
         && let Some(value) = (ty.some_null)()
@@ -187,28 +207,32 @@ fn decode_present(ty: &ValueType, json: &str) -> Result<AnyValue, String> {
     ty.decode_whole(json)
 }
 
-/// Reads `"name"` or `{"name":content}`. Returns the index of the function.
+/// Reads `"name"` or `{"name":content}`, where the name is that of one of these functions.
 struct CallVisitor(&'static [Function]);
 
 impl CallVisitor {
+    /// Returns the index of the function with this name or alias.
     fn find(&self, name: &str) -> Result<usize, String> {
-        let found = self.0.iter().position(|it| it.name == name || it.aliases.contains(&name));
-        // The HTTP API looks for these words of serde.
-        found.ok_or_else(|| {
-            format!("unknown variant `{name}`, {}", Expected(self.0.iter().map(|it| it.name)))
+        let has_name =
+            |function: &Function| function.name == name || function.aliases.contains(&name);
+        self.0.iter().position(has_name).ok_or_else(|| {
+            let names = self.0.iter().map(|function| function.name);
+            // The HTTP API looks for these words of serde.
+            format!("unknown variant `{name}`, {}", Expected(names))
         })
     }
 }
 
 impl<'de> Visitor<'de> for CallVisitor {
-    type Value = (usize, ArgumentsJson<'de>);
+    type Value = RawCall<'de>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(r#""name" or {"name":{...}}"#)
     }
 
     fn visit_str<E: de::Error>(self, name: &str) -> Result<Self::Value, E> {
-        Ok((self.find(name).map_err(E::custom)?, Vec::new()))
+        let index = self.find(name).map_err(E::custom)?;
+        Ok(RawCall { index, json: Vec::new() })
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self::Value, A::Error> {
@@ -222,7 +246,7 @@ impl<'de> Visitor<'de> for CallVisitor {
         };
         match object.next_key::<IgnoredAny>()? {
             Some(_) => Err(de::Error::invalid_length(2, &self)),
-            None => Ok((index, json)),
+            None => Ok(RawCall { index, json }),
         }
     }
 }
@@ -252,7 +276,8 @@ impl<'de> Visitor<'de> for FieldsVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self::Value, A::Error> {
         let find = |name: &str| {
             self.0.iter().position(|field| field.name == name).ok_or_else(|| {
-                format!("unknown field `{name}`, {}", Expected(self.0.iter().map(|it| it.name)))
+                let names = self.0.iter().map(|field| field.name);
+                format!("unknown field `{name}`, {}", Expected(names))
             })
         };
         let mut json = vec![None; self.0.len()];

@@ -9,25 +9,34 @@ pub(crate) fn check_module<M: Module>() -> Result<()> {
     check_distinct::<M>().map_err(Error::other)?;
     // This needs much code, so only the simulator and the build for the schema have it.
     #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
-    if let Some(definition) = M::__DEFINITION.filter(|_| M::__IS_STRICT) {
+    if let Some(definition) = M::__DEFINITION
+        && M::__IS_STRICT
+    {
         definition.commands.iter().chain(definition.queries).try_for_each(check_nulls)?;
     }
     Ok(())
 }
 
 /// Fails if an argument has an `Option<Option<T>>` in which serde would read null as absence.
+///
+/// It searches the JSON description of each parameter's type (`store/stored_type.rs`).
 #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 fn check_nulls(function: &super::Function) -> Result<()> {
     const OPTION: &str = r#"{"optional":"#;
     for parameter in function.parameters {
         let whole = (parameter.ty.describe)();
-        // The library reads the outermost option of a named parameter itself.
-        let inner = whole.strip_prefix(OPTION).filter(|_| function.form == super::Form::Fields);
-        let Some((before, _)) = inner.unwrap_or(&whole).split_once(&OPTION.repeat(2)) else {
-            continue;
+        let mut description = whole.as_str();
+        if function.form == super::Form::Fields {
+            // The library reads the outermost option of a named parameter itself.
+            description = description.strip_prefix(OPTION).unwrap_or(description);
+        }
+        let Some((before, _)) = description.split_once(&OPTION.repeat(2)) else { continue };
+        // A field is described as `[["name"],TYPE]`, so the last name before the type is its own.
+        let field = match before.rsplit_once("[[\"") {
+            Some((_, names)) => names.split('"').next().unwrap_or(names),
+            None => parameter.name,
         };
-        let names = before.rsplit_once("[[\"").and_then(|(_, names)| names.split('"').next());
-        let (function, field) = (function.name, names.unwrap_or(parameter.name));
+        let function = function.name;
         return Err(Error::other(format_args!(
             "`{field}` in the arguments of `{function}` has an Option<Option<..>>, and would read null as absence. \
              Make it a parameter, or a field with #[serde(default, skip_serializing_if = \"Option::is_none\", \
@@ -40,8 +49,9 @@ fn check_nulls(function: &super::Function) -> Result<()> {
 /// Panics if `error` has a name that the schema of `M` would lack.
 pub(crate) fn error_is_listed<M: Module>(error: &Error) {
     if let (Some(definition), Some(name)) = (M::__DEFINITION, error.name()) {
+        let mut variants = definition.errors.iter();
         let is_listed =
-            definition.errors.iter().any(|it| it.code == error.code() && it.name == name);
+            variants.any(|variant| variant.code == error.code() && variant.name == name);
         assert!(is_listed, "name the type of the error `{name}` in #[module(error = ..)]");
     }
 }

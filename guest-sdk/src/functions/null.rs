@@ -1,10 +1,13 @@
-//! Tells null from absence, in an `Option` of a type that has null itself.
+//! Tells a JSON field that is `null` from one that is absent.
+//!
+//! In an `Option<Option<T>>`, authors expect `None` for an absent field, and `Some(None)` for `null`.
+//! By default, serde reads both as `None`.
 
 use serde::de::value::{Error, UnitDeserializer};
 use serde::de::{DeserializeOwned, Error as _, Visitor};
 use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 
-/// Reads a field that the JSON has as `Some`, also if it is null. serde would read null as `None`.
+/// Reads a field that is present in the JSON as `Some`, even if it is null. serde would read null as `None`.
 ///
 /// A parameter of the type `Option<Option<T>>` does not need this, but a field of a struct does.
 ///
@@ -30,11 +33,13 @@ where
     T::deserialize(deserializer).map(Some)
 }
 
-/// Returns `Some` of null, if `T` is an `Option` that has such a value.
+/// If `T` is an `Option` of a type that accepts null, returns the `T` that holds this null, such as
+/// `Some(None)`. Returns `None` for any other type.
 pub(super) fn some_null<T: DeserializeOwned>() -> Option<T> {
     T::deserialize(SomeNull).ok()
 }
 
+/// A deserializer whose only value is `Some(null)`, which JSON cannot express.
 struct SomeNull;
 
 impl<'de> Deserializer<'de> for SomeNull {

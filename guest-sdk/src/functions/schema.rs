@@ -1,29 +1,39 @@
-//! The schema of a module that `#[module]` defines (docs/internals/module-abi.md, "Schema").
+//! Builds the JSON Schema of a `#[module]` from its table of functions
+//! (docs/internals/module-abi.md, "Schema").
+//!
+//! Names follow the client's view: `sent` describes what clients send, and `received` what they
+//! receive. Each of the two generators collects the named types of its direction.
 
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
 use super::{Definition, ErrorVariant, Field, Form, Function};
+use crate::schema::Directions;
 
-/// Returns the parts of the schema that clients send, and those that they receive.
+/// Returns the schemas of all commands, queries, results and errors.
 pub(crate) fn parts(
     definition: &Definition,
     sent: &mut SchemaGenerator,
     received: &mut SchemaGenerator,
-) -> (Value, Value) {
+) -> Directions {
     let Definition { commands, queries, errors, .. } = *definition;
-    let (command, query) = (calls(commands, sent), calls(queries, sent));
-    let (response, command_results) = results(commands, received);
-    let (answer, query_results) = results(queries, received);
+    let command = calls(commands, sent);
+    let query = calls(queries, sent);
+    let responses = results(commands, received);
+    let answers = results(queries, received);
     let errors: Vec<Value> = errors.iter().map(|variant| error(variant, received)).collect();
     // Last, when the names of the module's own types are known.
     let command = named(command, "Command", "A command.", sent, received);
     let query = named(query, "Query", "A query.", sent, received);
-    let results = json!({ "command": command_results, "query": query_results });
-    (
-        json!({ "command": command, "query": query }),
-        json!({ "response": response, "answer": answer, "results": results, "errors": errors }),
-    )
+    Directions {
+        sent: json!({ "command": command, "query": query }),
+        received: json!({
+            "response": responses.any,
+            "answer": answers.any,
+            "results": { "command": responses.by_name, "query": answers.by_name },
+            "errors": errors,
+        }),
+    }
 }
 
 /// Describes the calls as schemars describes an enum.
@@ -34,7 +44,11 @@ fn calls(functions: &[Function], generator: &mut SchemaGenerator) -> Value {
             let only = parameters.first().map(|only| field(only, generator));
             with_access(only.unwrap_or_else(|| json!({ "type": "null" })), function)
         }
-        _ => json!({ "oneOf": functions.iter().map(|it| call(it, generator)).collect::<Value>() }),
+        _ => {
+            let variants: Value =
+                functions.iter().map(|function| call(function, generator)).collect();
+            json!({ "oneOf": variants })
+        }
     }
 }
 
@@ -50,7 +64,8 @@ fn call(function: &Function, generator: &mut SchemaGenerator) -> Value {
         (_, []) => json!({ "type": "string", "const": name }),
         (Form::Transparent, [only]) => tagged(field(only, generator)),
         (_, parameters) => {
-            let mut content = object(parameters, |it| it.when_absent().is_none(), generator);
+            let is_required = |parameter: &Field| parameter.when_absent().is_none();
+            let mut content = object(parameters, is_required, generator);
             content["additionalProperties"] = false.into();
             tagged(content)
         }
@@ -61,6 +76,7 @@ fn call(function: &Function, generator: &mut SchemaGenerator) -> Value {
     described(with_access(call, function), function.description)
 }
 
+/// Adds who may call the function, and where its partition key is.
 fn with_access(mut call: Value, function: &Function) -> Value {
     if function.is_open || function.is_public {
         call["x-users"] = true.into();
@@ -69,9 +85,12 @@ fn with_access(mut call: Value, function: &Function) -> Value {
         call["x-visitors"] = true.into();
     }
     if let Some((index, path)) = function.key {
-        let parameter = (function.form == Form::Fields).then(|| function.parameters[index].name);
-        let fields = path.split('.').filter(|name| !name.is_empty());
-        call["x-key"] = parameter.into_iter().chain(fields).collect();
+        let mut names = Vec::new();
+        if function.form == Form::Fields {
+            names.push(function.parameters[index].name);
+        }
+        names.extend(path.split('.').filter(|name| !name.is_empty()));
+        call["x-key"] = names.into();
     }
     call
 }
@@ -84,7 +103,8 @@ fn named(
     sent: &mut SchemaGenerator,
     received: &SchemaGenerator,
 ) -> Value {
-    let is_taken = [&*sent, received].iter().any(|it| it.definitions().contains_key(name));
+    let is_taken =
+        [&*sent, received].iter().any(|generator| generator.definitions().contains_key(name));
     if is_taken || calls.get("oneOf").is_none() {
         return calls;
     }
@@ -92,9 +112,16 @@ fn named(
     json!({ "$ref": format!("#/$defs/{name}") })
 }
 
-/// Returns a schema for the results of all functions, and one for each function with a name.
-fn results(functions: &[Function], generator: &mut SchemaGenerator) -> (Value, Map<String, Value>) {
-    let (mut distinct, mut by_name) = (Vec::new(), Map::new());
+/// The schemas of what commands, or queries, return.
+struct Results {
+    /// Matches the result of any of the functions.
+    any: Value,
+    by_name: Map<String, Value>,
+}
+
+fn results(functions: &[Function], generator: &mut SchemaGenerator) -> Results {
+    let mut distinct = Vec::new();
+    let mut by_name = Map::new();
     for function in functions {
         let result = (function.result.schema)(generator).to_value();
         if !distinct.contains(&result) {
@@ -104,12 +131,12 @@ fn results(functions: &[Function], generator: &mut SchemaGenerator) -> (Value, M
             by_name.insert(function.name.to_owned(), result);
         }
     }
-    let all = match distinct.len() {
+    let any = match distinct.len() {
         0 => json!({ "type": "null" }),
         1 => distinct.remove(0),
         _ => json!({ "anyOf": distinct }),
     };
-    (all, by_name)
+    Results { any, by_name }
 }
 
 fn error(variant: &ErrorVariant, generator: &mut SchemaGenerator) -> Value {
@@ -125,9 +152,14 @@ fn object(
     is_required: fn(&Field) -> bool,
     generator: &mut SchemaGenerator,
 ) -> Value {
-    let properties: Map<_, _> =
-        fields.iter().map(|it| (it.name.to_owned(), field(it, generator))).collect();
-    let required: Value = fields.iter().filter(|it| is_required(it)).map(|it| it.name).collect();
+    let mut properties = Map::new();
+    let mut required = Vec::new();
+    for member in fields {
+        properties.insert(member.name.to_owned(), field(member, generator));
+        if is_required(member) {
+            required.push(member.name);
+        }
+    }
     json!({ "type": "object", "properties": properties, "required": required })
 }
 

@@ -1,4 +1,5 @@
-//! Values whose type is known only to a table, and their JSON.
+//! Type-erased arguments, results and error fields. A value is a `Box<dyn Any>`, and the table that
+//! `#[module]` writes has a [`ValueType`] with the functions that convert it to and from JSON.
 
 use std::any::Any;
 use std::fmt;
@@ -60,7 +61,7 @@ pub struct ValueType {
     decode: fn(&str) -> serde_json::Result<AnyValue>,
     /// Returns the number of `Some` in a value.
     pub(super) count_options: fn(&dyn Any) -> u64,
-    /// Returns `Some(None)` for an `Option<Option<T>>`, and nothing for a type in which null can only mean absence.
+    /// Returns `Some(None)` if the type is an `Option<Option<T>>`; see [`some_null`].
     pub(super) some_null: fn() -> Option<AnyValue>,
     #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
     pub(super) describe: fn() -> String,
@@ -107,7 +108,7 @@ impl ValueType {
         (self.encode)(value)
     }
 
-    /// Returns the reason if `json` is not of this type.
+    /// Decodes a value. The error says why `json` is not of this type.
     pub(crate) fn decode(&self, json: &str) -> Result<AnyValue, String> {
         (self.decode)(json).map_err(|error| {
             // The position counts from the start of this value, which the client does not know.
@@ -185,8 +186,11 @@ impl Serialize for FieldsJson<'_> {
         let mut object = serializer.serialize_map(None)?;
         for (field, value) in self.fields.iter().zip(self.values) {
             let json = field.ty.encode(&**value).map_err(S::Error::custom)?;
-            let is_none = || json.get() == "null" && (field.ty.count_options)(&**value) == 0;
-            if !(self.is_strict && is_none() && (field.ty.some_null)().is_some()) {
+            let is_left_out = self.is_strict
+                && json.get() == "null"
+                && (field.ty.count_options)(&**value) == 0
+                && (field.ty.some_null)().is_some();
+            if !is_left_out {
                 object.serialize_entry(field.name, &json)?;
             }
         }

@@ -1,4 +1,9 @@
-//! The receiver's side: takes each message once, and keeps a refusal until its sender has seen it.
+//! The receiver's side of messages: runs the handler of each message exactly once.
+//!
+//! For each sender, the receiver stores a [`Receipt`] with the position of the last message that it
+//! has taken. A relay may deliver a batch twice, so messages up to that position are ignored. If a
+//! handler returns an error, the receipt keeps this *refusal* until a later batch shows that the
+//! sender has seen it.
 
 use super::protocol::{Delivered, Delivery, Message, Peer, Receipt, Refusal};
 use super::{MessageHandler, TEXT_BYTES_MAX, records, returned, shortened};
@@ -12,49 +17,64 @@ use crate::place::{self, Place};
 use crate::store::atomic::atomically;
 
 const INBOX: &str = "quorate.inbox";
-/// With so many refusals, a receipt still fits into a value and into a command.
+/// The receiver takes no more messages while it keeps this many refusals. The limit lets a receipt
+/// fit into a stored value and into a command.
 const REFUSALS_MAX: usize = 100;
-/// A named error that is too long keeps its name, and so much of its message.
+/// A named error that is too long keeps its name, and this many characters of its message.
 const NAMED_MESSAGE_CHARS_MAX: usize = 128;
 
+/// Returns the receipts for all senders, without their refusals.
 pub(super) fn all(cx: &ReadContext<'_>) -> Result<Vec<Receipt>> {
     records::all(cx, INBOX, |receipt: Receipt| Receipt { refusals: Vec::new(), ..receipt })
 }
 
+/// Runs `quorate.deliver`: takes the messages of a batch that are new, in order.
 #[inline(never)]
 pub(super) fn deliver<M: Module>(
     cx: &mut Context<'_, M>,
     handlers: &[MessageHandler<M>],
-    Delivery { from, to, after, skip, give_back, messages }: &Delivery,
+    delivery: &Delivery,
 ) -> Result<Delivered> {
+    let Delivery { from, to, after, skip, give_back, messages } = delivery;
     records::check_peer(&from.service, from.partition)?;
     let place = place::stored(cx)?;
     to.check(place.as_ref()).map_err(|why| Error::reserved(Error::WRONG_PLACE, why))?;
+
     let key = records::key(INBOX, &from.service, from.partition);
-    let before = records::get(cx, &key)?.unwrap_or_else(|| Receipt {
+    let old_receipt = records::get(cx, &key)?.unwrap_or_else(|| Receipt {
         service: from.service.clone(),
         partition: from.partition,
         ..Receipt::default()
     });
-    let mark_at = |at| Some(messages.get(usize::try_from(at).ok()?)?.mark.clone());
-    let Some(taken) = before.taken_after(after, mark_at) else {
-        // The batch is late, or one side was restored. Only the sender can tell which.
-        return Ok(Delivered { receipt: before, stopped: None });
+    let mark_at = |offset: u64| {
+        let message = messages.get(usize::try_from(offset).ok()?)?;
+        Some(message.mark.clone())
     };
-    let (mut receipt, mut stopped) = (Receipt { settled: after.number, ..before.clone() }, None);
+    let Some(already_taken) = old_receipt.taken_after(after, mark_at) else {
+        // The batch is late, or one side was restored. Only the sender can tell which.
+        return Ok(Delivered { receipt: old_receipt, stopped: None });
+    };
+
+    // The sender has seen all refusals up to `after`.
+    let mut receipt = Receipt { settled: after.number, ..old_receipt.clone() };
     receipt.refusals.retain(|refusal| refusal.number > after.number);
-    for (at, message) in (0..).zip(messages).skip(taken as usize) {
+
+    let mut stopped = None;
+    for (offset, message) in (0..).zip(messages).skip(already_taken as usize) {
         if receipt.refusals.len() >= REFUSALS_MAX {
             break;
         }
         let number = receipt.last.number + 1;
-        let result = if at < *skip {
+        // An operator may have skipped or returned the first messages.
+        let result = if offset < *skip {
             Ok(())
-        } else if at < *give_back {
+        } else if offset < *give_back {
             Err(returned())
         } else {
             match admit(handlers, place.as_ref(), from, message) {
-                Ok((handler, body)) => atomically(cx, |cx| (handler.run)(cx, from, body)),
+                Ok(Admitted { handler, body }) => {
+                    atomically(cx, |cx| (handler.run)(cx, from, body))
+                }
                 Err(why) => {
                     let name = &message.name;
                     stopped = Some(format!("{to} cannot take message {number} ({name}): {why}"));
@@ -63,52 +83,70 @@ pub(super) fn deliver<M: Module>(
             }
         };
         receipt.last.advance(&message.mark, result.is_err());
-        receipt.refusals.extend(result.err().map(|error| refusal(number, &error)));
+        if let Err(error) = result {
+            receipt.refusals.push(Refusal {
+                number,
+                code: error.code(),
+                error: error_text(&error),
+            });
+        }
     }
-    if receipt != before {
+
+    if receipt != old_receipt {
         place::rely_on(cx)?;
         records::put(cx, &key, &receipt)?;
     }
     Ok(Delivered { receipt, stopped: stopped.map(shortened) })
 }
 
-/// Returns the handler of a message and its argument, or the reason why the pair must stop.
+/// A message that is ready for its handler.
+struct Admitted<'a, M> {
+    handler: &'a MessageHandler<M>,
+    body: Values,
+}
+
+/// Finds the handler of a message, and decodes its body without loss. The error is the reason why
+/// the pair must stop.
 #[inline(never)]
 fn admit<'a, M>(
     handlers: &'a [MessageHandler<M>],
     place: Option<&Place>,
     from: &Peer,
     message: &Message,
-) -> Result<(&'a MessageHandler<M>, Values), String> {
-    let handler = handlers.iter().find(|it| it.message.name == message.name);
+) -> Result<Admitted<'a, M>, String> {
+    let handler = handlers.iter().find(|handler| handler.message.name == message.name);
     let handler = handler.ok_or("the module has no handler for it")?;
     if !handler.from.contains(&from.service.as_str()) {
         return Err(format!("its handler does not accept the sender {}", from.service));
     }
-    let (ty, json) = (&handler.message.ty, message.body.get());
-    let body = ty.decode(json).map_err(|why| format!("it is unreadable: {why}"))?;
-    let read = ty.encode(&*body).map_err(|why| format!("it is unreadable: {why}"))?;
-    check_numbers(json.as_bytes(), &read).map_err(|why| format!("it is unreadable: {why}"))?;
+
+    let ty = &handler.message.ty;
+    let sent = message.body.get();
+    let body = ty.decode(sent).map_err(|why| format!("it is unreadable: {why}"))?;
+
+    // Encoding the body again shows whether decoding has rounded a number or dropped a field.
+    let kept = ty.encode(&*body).map_err(|why| format!("it is unreadable: {why}"))?;
+    check_numbers(sent.as_bytes(), &kept).map_err(|why| format!("it is unreadable: {why}"))?;
     let reread = |json: &str| ty.reread(json);
-    if let Some(field) = dropped_fields::find(json, read.get(), &reread, UnknownNull::Ignored) {
+    if let Some(field) = dropped_fields::find(sent, kept.get(), &reread, UnknownNull::Ignored) {
         return Err(format!("its handler does not know the field `{field}`"));
     }
+
     if let Some(path) = handler.message.key {
-        let checked = place::key_in(read.get(), path).and_then(|key| place::check_key(place, &key));
-        checked.map_err(|error| error.message().to_owned())?;
+        let key = place::key_in(kept.get(), path).map_err(|error| error.message().to_owned())?;
+        place::check_key(place, &key).map_err(|error| error.message().to_owned())?;
     }
-    Ok((handler, Values::new(vec![body])))
+    Ok(Admitted { handler, body: Values::new(vec![body]) })
 }
 
-fn refusal(number: u64, error: &Error) -> Refusal {
-    let payload = Some(error.clone().into_payload()).filter(|it| it.len() <= TEXT_BYTES_MAX);
-    let text = payload.unwrap_or_else(|| match error.name() {
-        Some(name) => {
-            let start: String = error.message().chars().take(NAMED_MESSAGE_CHARS_MAX).collect();
-            let message = serde_json::to_string(&start).expect("a string has JSON");
-            format!(r#"{{"error":"{name}","message":{message},"fields":null}}"#)
-        }
-        None => shortened(error.message().to_owned()),
-    });
-    Refusal { number, code: error.code(), error: text }
+/// Returns the payload of an error, shortened to fit into a [`Refusal`].
+fn error_text(error: &Error) -> String {
+    let payload = error.clone().into_payload();
+    if payload.len() <= TEXT_BYTES_MAX {
+        return payload;
+    }
+    let Some(name) = error.name() else { return shortened(error.message().to_owned()) };
+    let start: String = error.message().chars().take(NAMED_MESSAGE_CHARS_MAX).collect();
+    let message = serde_json::to_string(&start).expect("a string has JSON");
+    format!(r#"{{"error":"{name}","message":{message},"fields":null}}"#)
 }

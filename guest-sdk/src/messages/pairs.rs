@@ -1,7 +1,20 @@
-//! The sender's side: a queue for each receiving partition.
+//! The sender's side of messages: one queue, a [`Pair`], for each receiving partition.
 //!
-//! The bodies are in the collections of their outboxes, so that a deployment checks their types. The queue has the
-//! order of all outboxes of one service.
+//! A waiting message has two stored entries. Its body is in the collection of its outbox, so that a
+//! deployment checks its type. The rest is in the queue, which orders the messages of all outboxes
+//! for one service.
+//!
+//! A message goes through these states:
+//!
+//! 1. *Unrouted*, while the sender does not know how many partitions the receiving service has. It
+//!    waits in the pair [`UNROUTED`], until [`route`] moves it.
+//! 2. *Waiting*, in the pair of its partition key. The relay reads it with [`batch`].
+//! 3. *Removed* by [`acknowledge`], once a receipt shows that the receiver has taken it. If the
+//!    receiver has refused it, the module's `#[refused]` function runs first.
+//!
+//! Messages leave a pair only at its head. If the head cannot leave, the pair is *stopped*, and
+//! stores the reason. An operator can then skip or return the message with [`give_up`]. If a restore
+//! has made the two sides disagree, the operator continues with [`resume`].
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -20,7 +33,7 @@ use crate::store::atomic::atomically;
 
 const PAIRS: &str = "quorate.pairs";
 const QUEUE: &str = "quorate.queue";
-/// A batch ends once its bodies have so many bytes.
+/// A batch ends once its bodies reach this number of bytes.
 const BATCH_BYTES: usize = 256 << 10;
 
 /// A waiting message, without its body.
@@ -28,19 +41,30 @@ const BATCH_BYTES: usize = 256 << 10;
 struct Queued {
     name: String,
     mark: String,
+    /// When the message was sent, in microseconds since 1970.
     time: u64,
-    /// The hash of its key.
+    /// The hash of its partition key, or 0 without a key.
     hash: u32,
 }
 
 /// An operator's decision on a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
+    /// Drop the message.
     Skip,
+    /// Treat the message as refused.
     Return,
 }
 
-/// The stored entries of a pair. `at` counts its waiting messages from 0.
+/// The result of an attempt to remove the first message of a pair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Settled {
+    Removed,
+    /// The `#[refused]` function has failed, so the message stays.
+    PairStopped,
+}
+
+/// The stored entries of a pair. An `offset` counts its waiting messages from 0.
 impl Pair {
     fn load(cx: &ReadContext<'_>, service: &str, partition: u32) -> Result<Self> {
         records::check_peer(service, partition)?;
@@ -56,32 +80,36 @@ impl Pair {
         records::put(cx, &records::key(PAIRS, &self.service, self.partition), self)
     }
 
-    /// Saves the pair after messages may have left it.
+    /// Updates the age of the oldest message, and saves the pair.
     fn finish<M: Module>(mut self, cx: &mut Context<'_, M>) -> Result<Self> {
         self.since = if self.waiting == 0 { 0 } else { self.queued(cx, 0)?.time };
-        self.save(cx).map(|()| self)
+        self.save(cx)?;
+        Ok(self)
     }
 
-    fn queue_key(&self, at: u64) -> Vec<u8> {
+    fn queue_key(&self, offset: u64) -> Vec<u8> {
         let mut key = records::key(QUEUE, &self.service, self.partition);
-        key.extend((self.first + at).to_be_bytes());
+        key.extend((self.first + offset).to_be_bytes());
         key
     }
 
-    fn body_key(&self, name: &str, at: u64) -> Vec<u8> {
-        let (partition, slot) = ([0, self.partition as u8], (self.first + at).to_be_bytes());
-        [self.service.as_bytes(), b"/", name.as_bytes(), &partition, &slot].concat()
+    /// The key belongs to the collection of the outbox, whose name is `SERVICE/NAME`.
+    fn body_key(&self, name: &str, offset: u64) -> Vec<u8> {
+        let partition = self.partition as u8;
+        let slot = (self.first + offset).to_be_bytes();
+        [self.service.as_bytes(), b"/", name.as_bytes(), &[0, partition], &slot].concat()
     }
 
-    fn queued(&self, cx: &ReadContext<'_>, at: u64) -> Result<Queued> {
-        records::get(cx, &self.queue_key(at))?.ok_or_else(|| self.missing(at))
+    fn queued(&self, cx: &ReadContext<'_>, offset: u64) -> Result<Queued> {
+        records::get(cx, &self.queue_key(offset))?.ok_or_else(|| self.missing(offset))
     }
 
-    fn missing(&self, at: u64) -> Error {
-        let text = format!("message {} is no longer stored", self.done.number + at + 1);
+    fn missing(&self, offset: u64) -> Error {
+        let text = format!("message {} is no longer stored", self.done.number + offset + 1);
         Error::reserved(Error::MALFORMED_STATE, text)
     }
 
+    /// Appends a message, and saves the pair.
     fn push<M: Module>(
         &mut self,
         cx: &mut Context<'_, M>,
@@ -97,7 +125,7 @@ impl Pair {
         self.save(cx)
     }
 
-    /// Removes the first message.
+    /// Removes the first message. The caller saves the pair.
     fn pop<M: Module>(
         &mut self,
         cx: &mut Context<'_, M>,
@@ -111,34 +139,42 @@ impl Pair {
         self.waiting -= 1;
         self.skip = self.skip.saturating_sub(1);
         self.give_back = self.give_back.saturating_sub(1);
-        (self.stopped, self.found) = (None, None);
+        self.stopped = None;
+        self.found = None;
         Ok(())
     }
 
-    /// Removes the first message, after the handler has got its refusal. Returns false if that stops the pair.
+    /// Removes the first message. If it was refused and not skipped, the module's `#[refused]`
+    /// function runs first.
     #[inline(never)]
     fn settle<M: Module>(
         &mut self,
         cx: &mut Context<'_, M>,
         handlers: &[RefusalHandler<M>],
         refusal: Option<Error>,
-    ) -> Result<bool> {
-        let (message, is_refused) = (self.queued(cx, 0)?, refusal.is_some());
-        if let Some(error) = refusal.filter(|_| self.skip == 0) {
-            // The handler may send to this pair.
+    ) -> Result<Settled> {
+        let message = self.queued(cx, 0)?;
+        let is_refused = refusal.is_some();
+        if let Some(error) = refusal
+            && self.skip == 0
+        {
+            // The handler may send to this pair, so save it before, and load it again afterwards.
             self.save(cx)?;
-            if let Err(why) = self.hand_back(cx, handlers, &message.name, error) {
-                let (number, name) = (self.done.number + 1, &message.name);
+            if let Err(why) = self.run_refusal_handler(cx, handlers, &message.name, error) {
+                let number = self.done.number + 1;
+                let name = &message.name;
                 let text = format!("cannot handle the refusal of message {number} ({name}): {why}");
                 self.stopped = Some(shortened(text));
-                return Ok(false);
+                return Ok(Settled::PairStopped);
             }
             *self = Self::load(cx, &self.service, self.partition)?;
         }
-        self.pop(cx, &message, is_refused).map(|()| true)
+        self.pop(cx, &message, is_refused)?;
+        Ok(Settled::Removed)
     }
 
-    fn hand_back<M: Module>(
+    /// Passes the first message to its `#[refused]` function. A failure changes nothing.
+    fn run_refusal_handler<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
         handlers: &[RefusalHandler<M>],
@@ -146,19 +182,24 @@ impl Pair {
         error: Error,
     ) -> Result<(), String> {
         let outbox = format!("{}/{name}", self.service);
-        let handler = handlers.iter().find(|it| it.message.name == outbox);
+        let handler = handlers.iter().find(|handler| handler.message.name == outbox);
         let handler = handler.ok_or_else(|| format!("the module has no outbox {outbox}"))?;
         let json = cx.host().get(&self.body_key(name, 0)).ok_or("it is no longer stored")?;
-        let body = Values::new(vec![handler.message.ty.decode(&String::from_utf8_lossy(&json))?]);
+        let body = handler.message.ty.decode(&String::from_utf8_lossy(&json))?;
+        let body = Values::new(vec![body]);
         cx.is_handling_refusal = true;
         let result = atomically(cx, |cx| (handler.run)(cx, body, error));
         cx.is_handling_refusal = false;
         result.map_err(|error| error.to_string())
     }
 
+    /// Explains to operators why a receipt does not match this pair.
     fn disagreement(&self, receipt: &Receipt) -> String {
-        let (done, last, forced) = (self.done.number, receipt.last.number, self.forced);
-        let confirmed = forced.checked_sub(1).unwrap_or(done);
+        let done = self.done.number;
+        let last = receipt.last.number;
+        let forced = self.forced;
+        // The receiver has not confirmed the messages that were removed without it.
+        let confirmed = if forced > 0 { forced - 1 } else { done };
         let cause = if last < confirmed {
             "the receiver was restored from an older backup"
         } else if last > done + self.waiting || receipt.settled > confirmed {
@@ -180,21 +221,24 @@ impl Pair {
     }
 }
 
-/// Adds a message to the pair of its key. An error leaves the data as it was.
+/// Adds the message `name` to the pair of its partition key. An error leaves the data unchanged.
 #[inline(never)]
 pub(crate) fn send<M: Module>(
     cx: &mut Context<'_, M>,
-    (service, name): (&str, &str),
+    service: &str,
+    name: &str,
     key: Option<&str>,
     body: &[u8],
     capacity: u64,
 ) -> Result<()> {
     let hash = key.map_or(0, place::hash);
-    let mut pair = Pair::load(cx, service, UNROUTED)?;
+    let unrouted = Pair::load(cx, service, UNROUTED)?;
     // A message must not overtake those that are not routed yet.
-    if pair.count > 0 && pair.waiting == 0 {
-        pair = Pair::load(cx, service, hash % pair.count + 1)?;
-    }
+    let mut pair = if unrouted.count > 0 && unrouted.waiting == 0 {
+        Pair::load(cx, service, hash % unrouted.count + 1)?
+    } else {
+        unrouted
+    };
     // A full outbox could never drain if its refusals had to wait for room.
     if pair.waiting >= capacity && !cx.is_handling_refusal {
         let text = format!("the outbox is full: {} messages wait for {service}", pair.waiting);
@@ -209,17 +253,22 @@ pub(super) fn all(cx: &ReadContext<'_>) -> Result<Vec<Pair>> {
     records::all(cx, PAIRS, |pair| pair)
 }
 
+/// Answers `quorate.batch`: returns the first waiting messages of a pair.
 #[inline(never)]
 pub(super) fn batch(cx: &ReadContext<'_>, query: &BatchQuery) -> Result<Batch> {
     let pair = Pair::load(cx, &query.service, query.partition)?;
-    let (mut messages, mut bytes) = (Vec::new(), 0);
-    for at in 0..pair.waiting.min(query.limit.min(BATCH_MESSAGES_MAX).into()) {
-        let Queued { name, mark, time, .. } = pair.queued(cx, at)?;
+    let limit = u64::from(query.limit.min(BATCH_MESSAGES_MAX));
+    let skipped_or_returned = pair.skip.max(pair.give_back);
+    let mut messages = Vec::new();
+    let mut bytes = 0;
+    for offset in 0..pair.waiting.min(limit) {
+        let Queued { name, mark, time, .. } = pair.queued(cx, offset)?;
         // A migration may have deleted the body.
-        let body: Box<RawValue> = match records::get(cx, &pair.body_key(&name, at))? {
+        let body: Box<RawValue> = match records::get(cx, &pair.body_key(&name, offset))? {
             Some(body) => body,
-            None if at < pair.skip.max(pair.give_back) => Box::default(),
-            None if at == 0 => return Err(pair.missing(at)),
+            // No handler of the receiver gets this message, so `null` will do.
+            None if offset < skipped_or_returned => Box::default(),
+            None if offset == 0 => return Err(pair.missing(offset)),
             None => break,
         };
         bytes += body.get().len();
@@ -231,41 +280,57 @@ pub(super) fn batch(cx: &ReadContext<'_>, query: &BatchQuery) -> Result<Batch> {
     Ok(Batch { place: cx.place()?, pair, messages })
 }
 
+/// Runs `quorate.route`: stores the number of partitions of a service, and moves one batch of
+/// unrouted messages to their pairs.
 #[inline(never)]
-pub(super) fn route<M: Module>(
-    cx: &mut Context<'_, M>,
-    Route { service, count, limit }: &Route,
-) -> Result<Pair> {
+pub(super) fn route<M: Module>(cx: &mut Context<'_, M>, route: &Route) -> Result<Pair> {
+    let service = &route.service;
+    let count = route.count;
     let mut unrouted = Pair::load(cx, service, UNROUTED)?;
-    if !(1..=PARTITIONS_MAX).contains(count) {
+    if !(1..=PARTITIONS_MAX).contains(&count) {
         return Err(wrong_state(format!("a service has 1 to {PARTITIONS_MAX} partitions")));
     }
-    let waits = |it: &Pair| it.service == *service && it.partition != UNROUTED && it.waiting > 0;
-    if unrouted.count != *count && all(cx)?.iter().any(waits) {
-        // New messages wait here from now on, so that the other pairs can become empty.
-        let text = format!(
+    if unrouted.count != count && has_routed_messages(cx, service)? {
+        // Without a count, new messages stay unrouted, so that the other pairs can drain.
+        unrouted.count = 0;
+        unrouted.stopped = Some(format!(
             "{service} now has {count} partitions, but messages still wait for its former ones"
-        );
-        (unrouted.count, unrouted.stopped) = (0, Some(text));
+        ));
         return unrouted.finish(cx);
     }
     place::rely_on(cx)?;
-    (unrouted.count, unrouted.stopped) = (*count, None);
+    unrouted.count = count;
+    unrouted.stopped = None;
+
+    let limit = u64::from(route.limit.min(BATCH_MESSAGES_MAX));
     let mut bytes = 0;
-    for moved in 0..unrouted.waiting.min((*limit).min(BATCH_MESSAGES_MAX).into()) {
+    for moved in 0..unrouted.waiting.min(limit) {
         let message = unrouted.queued(cx, 0)?;
         let body = match cx.store().get(&unrouted.body_key(&message.name, 0))? {
             Some(body) if bytes < BATCH_BYTES => body,
             None if moved == 0 => return Err(unrouted.missing(0)),
+            // The batch is full, or the next call will report the missing body.
             _ => break,
         };
         bytes += body.len();
-        Pair::load(cx, service, message.hash % count + 1)?.push(cx, &message, &body)?;
-        unrouted.pop(cx, &message, false)?;
+        let mut target = Pair::load(cx, service, message.hash % count + 1)?;
+        target.push(cx, &message, &body)?;
+        let is_refused = false;
+        unrouted.pop(cx, &message, is_refused)?;
     }
     unrouted.finish(cx)
 }
 
+/// Returns true if messages wait for any real partition of `service`.
+fn has_routed_messages(cx: &ReadContext<'_>, service: &str) -> Result<bool> {
+    let pairs = all(cx)?;
+    Ok(pairs
+        .iter()
+        .any(|pair| pair.service == service && pair.partition != UNROUTED && pair.waiting > 0))
+}
+
+/// Runs `quorate.acknowledge`: removes the messages that the receiver has taken, or stores why the
+/// pair is stopped.
 #[inline(never)]
 pub(super) fn acknowledge<M: Module>(
     cx: &mut Context<'_, M>,
@@ -273,8 +338,8 @@ pub(super) fn acknowledge<M: Module>(
     report: Acknowledgement,
 ) -> Result<Pair> {
     let mut pair = Pair::load(cx, &report.service, report.partition)?;
-    // The relay has read `after` before it asked the receiver. So if the sender is still there, a receipt that
-    // disagrees is not just late.
+    // The relay read `after` before it called the receiver. If the pair has moved since, the report
+    // is late. Otherwise, a receipt that does not match shows a real disagreement.
     if report.after != pair.done {
         return Ok(pair);
     }
@@ -282,58 +347,76 @@ pub(super) fn acknowledge<M: Module>(
         pair.stopped = report.stopped.map(shortened);
         return pair.finish(cx);
     };
-    let mark_at = |at| pair.queued(cx, at).ok().map(|message| message.mark);
+
+    let mark_at = |offset| pair.queued(cx, offset).ok().map(|message| message.mark);
     let Some(taken) = receipt.taken_after(&pair.done, mark_at) else {
-        // Waiting messages that the receiver has certainly taken must not count as new ones after `resume`.
-        pair.found =
-            receipt.position_at(&pair.done, mark_at).or_else(|| Some(receipt.last.clone()));
+        // If only the refusals differ, `resume` must continue at the same message number. Waiting
+        // messages that the receiver has taken would otherwise be delivered again.
+        let same_number = receipt.position_at(&pair.done, mark_at);
+        pair.found = Some(same_number.unwrap_or_else(|| receipt.last.clone()));
         pair.stopped = Some(pair.disagreement(&receipt));
         return pair.finish(cx);
     };
+
+    // The two sides agree.
     pair.forced = 0;
-    if pair.found.take().is_some() || pair.waiting == 0 {
+    let had_disagreed = pair.found.take().is_some();
+    if had_disagreed || pair.waiting == 0 {
         pair.stopped = None;
     }
     for _ in 0..taken.min(report.limit.into()) {
-        let refusal = receipt.refusals.iter().find(|it| it.number == pair.done.number + 1);
-        let error = refusal.map(|it| Error::from_payload(it.code, it.error.as_bytes()));
-        if !pair.settle(cx, handlers, error)? {
+        let number = pair.done.number + 1;
+        let refusal = receipt.refusals.iter().find(|refusal| refusal.number == number);
+        let error =
+            refusal.map(|refusal| Error::from_payload(refusal.code, refusal.error.as_bytes()));
+        if pair.settle(cx, handlers, error)? == Settled::PairStopped {
             break;
         }
     }
+    // The receiver's reason is about the message after its last one.
     if pair.done == receipt.last && report.stopped.is_some() {
         pair.stopped = report.stopped.map(shortened);
     }
     pair.finish(cx)
 }
 
+/// Runs `quorate.skip` or `quorate.return` for the messages at the head of a pair.
 #[inline(never)]
 pub(super) fn give_up<M: Module>(
     cx: &mut Context<'_, M>,
     handlers: &[RefusalHandler<M>],
-    GiveUp { service, partition, up_to, without_receiver }: &GiveUp,
+    order: &GiveUp,
     verdict: Verdict,
 ) -> Result<Pair> {
-    let mut pair = Pair::load(cx, service, *partition)?;
-    let count = up_to.saturating_sub(pair.done.number);
+    let mut pair = Pair::load(cx, &order.service, order.partition)?;
+    let count = order.up_to.saturating_sub(pair.done.number);
     if count == 0 {
         return Ok(pair);
     }
     if count > pair.waiting {
-        return Err(wrong_state(format!("this pair has no message {up_to}")));
+        return Err(wrong_state(format!("this pair has no message {}", order.up_to)));
     }
-    // A receiver that does not answer stops no pair.
-    if pair.stopped.is_none() && !without_receiver {
+    // A receiver that is gone does not answer, so its pair is never marked as stopped.
+    if pair.stopped.is_none() && !order.without_receiver {
         return Err(wrong_state("this pair is not stopped".to_owned()));
     }
-    if pair.partition != UNROUTED && !without_receiver {
-        // A late batch may still arrive, so only the receiver can decide that a message has no effect.
-        let first = if verdict == Verdict::Skip { &mut pair.skip } else { &mut pair.give_back };
-        *first = count.max(*first);
+
+    if pair.partition != UNROUTED && !order.without_receiver {
+        // A late batch may still arrive, so only the receiver can decide that a message has no
+        // effect. The next batch tells it the verdict.
+        match verdict {
+            Verdict::Skip => pair.skip = pair.skip.max(count),
+            Verdict::Return => pair.give_back = pair.give_back.max(count),
+        }
         return pair.finish(cx);
     }
+
     for _ in 0..count.min(BATCH_MESSAGES_MAX.into()) {
-        if !pair.settle(cx, handlers, (verdict == Verdict::Return).then(returned))? {
+        let refusal = match verdict {
+            Verdict::Skip => None,
+            Verdict::Return => Some(returned()),
+        };
+        if pair.settle(cx, handlers, refusal)? == Settled::PairStopped {
             break;
         }
         if pair.forced == 0 && pair.partition != UNROUTED {
@@ -343,11 +426,15 @@ pub(super) fn give_up<M: Module>(
     pair.finish(cx)
 }
 
+/// Runs `quorate.resume`: ends a disagreement by adopting the receiver's position.
 pub(super) fn resume<M: Module>(cx: &mut Context<'_, M>, to: &Peer) -> Result<Pair> {
     let mut pair = Pair::load(cx, &to.service, to.partition)?;
-    let text = "this pair was not stopped by a restore";
-    pair.done = pair.found.take().ok_or_else(|| wrong_state(text.to_owned()))?;
-    (pair.stopped, pair.forced) = (None, 0);
+    let Some(found) = pair.found.take() else {
+        return Err(wrong_state("this pair was not stopped by a restore".to_owned()));
+    };
+    pair.done = found;
+    pair.stopped = None;
+    pair.forced = 0;
     pair.finish(cx)
 }
 

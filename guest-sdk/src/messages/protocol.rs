@@ -1,4 +1,13 @@
 //! The reserved commands and queries, and their results (docs/internals/module-abi.md, "Messages").
+//!
+//! - A *pair* is one sending and one receiving partition. Its messages are numbered from 1, and
+//!   arrive in order. The sender keeps a [`Pair`] record, and the receiver a [`Receipt`].
+//! - A *refusal* is an error from the receiver's handler. It goes back to the sender, and the pair
+//!   continues with the next message.
+//! - A pair is *stopped* if its next message cannot be delivered at all, for example because the
+//!   receiver has no handler for it. The relay keeps trying, and an operator can intervene.
+//! - A *mark* is a random id of a message. With the marks, the two sides notice that one of them
+//!   was restored from a backup.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -7,7 +16,8 @@ use crate::place::Place;
 
 /// Stands for the sender's own service, whose name its code does not know.
 pub const OWN_SERVICE: &str = "self";
-/// The partition in which messages wait until the sender knows the count of their receiver.
+/// A pseudo-partition. Messages wait in its pair until the relay has told the sender how many
+/// partitions the receiving service has.
 pub const UNROUTED: u32 = 0;
 /// Maximum number of messages in a batch.
 pub const BATCH_MESSAGES_MAX: u32 = 1000;
@@ -30,10 +40,10 @@ pub enum Command {
     /// Drops waiting messages. Returns the [`Pair`].
     #[serde(rename = "quorate.skip")]
     Skip(GiveUp),
-    /// Lets waiting messages come back as refused. Returns the [`Pair`].
+    /// Returns waiting messages to their sender as refused. Returns the [`Pair`].
     #[serde(rename = "quorate.return")]
     Return(GiveUp),
-    /// Goes on although both sides disagree, with the messages that wait. Returns the [`Pair`].
+    /// Continues with the waiting messages, although the two sides disagree. Returns the [`Pair`].
     #[serde(rename = "quorate.resume")]
     Resume(Peer),
 }
@@ -64,10 +74,10 @@ pub struct Peer {
     pub partition: u32,
 }
 
-/// A point in the messages of a pair.
+/// A position in the sequence of a pair's messages, with checksums of the history before it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// The number of the last message before this point.
+    /// The number of the last message before this position.
     pub number: u64,
     /// The random mark of that message. A restored sender repeats numbers, but not marks.
     pub mark: String,
@@ -76,6 +86,7 @@ pub struct Position {
 }
 
 impl Position {
+    /// Moves past the next message.
     pub(super) fn advance(&mut self, mark: &str, is_refused: bool) {
         self.number += 1;
         mark.clone_into(&mut self.mark);
@@ -94,7 +105,7 @@ pub struct Pair {
     pub partition: u32,
     /// In [`UNROUTED`], the number of partitions of the service once it is known. Otherwise 0.
     pub count: u32,
-    /// The slot in which the first waiting message is stored.
+    /// The slot of the first waiting message. Slots are consecutive numbers in the stored keys.
     pub first: u64,
     /// The number of waiting messages.
     pub waiting: u64,
@@ -102,17 +113,18 @@ pub struct Pair {
     pub since: u64,
     /// The waiting messages follow this position.
     pub done: Position,
-    /// The number of first waiting messages that an operator has skipped.
+    /// An operator has skipped this many messages at the head of the queue.
     pub skip: u64,
-    /// The number of first waiting messages that an operator has returned.
+    /// An operator has returned this many messages at the head of the queue.
     #[serde(rename = "return")]
     pub give_back: u64,
-    /// The number of the first message that was given up without the receiver, until both sides agree. Otherwise 0.
+    /// The number of the first message that an operator has skipped or returned without asking the
+    /// receiver. It is 0 if there is none, or once both sides agree again.
     #[serde(default)]
     pub forced: u64,
-    /// The reason why the pair does not go on.
+    /// The reason why the pair is stopped.
     pub stopped: Option<String>,
-    /// The position from which the receiver can go on, while it disagrees with the sender.
+    /// Set while the two sides disagree: the position from which the receiver would continue.
     pub found: Option<Position>,
 }
 
@@ -141,29 +153,43 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// Returns how many messages after `after` the receiver has taken, unless the two sides disagree.
-    /// `mark_at` returns the mark of one of these messages, counted from 0.
+    /// Returns how many messages the receiver has taken after the sender's position `after`, or
+    /// `None` if the two sides have different histories.
+    ///
+    /// `mark_at(0)` returns the mark of the first message after `after`, and so on.
     pub(super) fn taken_after(
         &self,
         after: &Position,
         mark_at: impl FnOnce(u64) -> Option<String>,
     ) -> Option<u64> {
-        (self.position_at(after, mark_at)? == *after).then(|| self.last.number - after.number)
+        if self.position_at(after, mark_at)? != *after {
+            return None;
+        }
+        Some(self.last.number - after.number)
     }
 
-    /// Returns the position that the receiver had at `after`, if it has taken the same messages since. That position
-    /// can have other refusals.
+    /// Reconstructs the receiver's position at the message number of `after`. The result differs
+    /// from `after` if the two sides know of different refusals.
+    ///
+    /// Returns `None` if the receiver is behind `after`, has taken different messages since, or has
+    /// already forgotten refusals that came after it.
     pub(super) fn position_at(
         &self,
         after: &Position,
         mark_at: impl FnOnce(u64) -> Option<String>,
     ) -> Option<Position> {
         let taken = self.last.number.checked_sub(after.number)?;
-        let mark = taken.checked_sub(1).map_or_else(|| Some(after.mark.clone()), mark_at)?;
-        let later = self.refusals.iter().filter(|it| it.number > after.number);
-        let refused = later.fold(self.last.refused, |sum, it| sum.wrapping_sub(it.number as u32));
-        (self.settled <= after.number && mark == self.last.mark)
-            .then(|| Position { refused, ..after.clone() })
+        let senders_mark = if taken == 0 { after.mark.clone() } else { mark_at(taken - 1)? };
+        if self.settled > after.number || senders_mark != self.last.mark {
+            return None;
+        }
+        let mut refused = self.last.refused;
+        for refusal in &self.refusals {
+            if refusal.number > after.number {
+                refused = refused.wrapping_sub(refusal.number as u32);
+            }
+        }
+        Some(Position { refused, ..after.clone() })
     }
 }
 
@@ -178,7 +204,7 @@ pub struct Refusal {
     pub error: String,
 }
 
-/// A message on its way.
+/// A message in a batch.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Message {
     /// Selects the handler.
@@ -207,13 +233,14 @@ pub struct BatchQuery {
 pub struct Batch {
     /// The place of the sender.
     pub place: Option<Place>,
-    /// The pair.
+    /// The sender's record at the time of the query.
     pub pair: Pair,
     /// The messages after [`Pair::done`].
     pub messages: Vec<Message>,
 }
 
-/// Tells a sender the count of a receiver, and moves messages from [`UNROUTED`] to their pairs.
+/// Tells a sender how many partitions a service has, and moves messages from [`UNROUTED`] to their
+/// pairs.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Route {
     /// As in [`Pair`].
@@ -264,11 +291,11 @@ pub struct Acknowledgement {
     pub limit: u32,
     /// `None` if the round has failed.
     pub receipt: Option<Receipt>,
-    /// The reason of the receiver, or of the relay.
+    /// The reason why the receiver or the relay cannot continue.
     pub stopped: Option<String>,
 }
 
-/// Names the first waiting messages of a pair.
+/// An operator's order to skip or return the messages at the head of a pair's queue.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct GiveUp {
@@ -276,7 +303,7 @@ pub struct GiveUp {
     pub service: String,
     /// As in [`Pair`].
     pub partition: u32,
-    /// The number of the last of them.
+    /// The number of the last message to skip or return.
     pub up_to: u64,
     /// The receiver is gone for good, so the sender decides alone.
     #[serde(default)]

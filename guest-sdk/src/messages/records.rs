@@ -1,4 +1,5 @@
-//! Reads and writes the library's own records, which are JSON.
+//! Reads and writes the records that the library itself keeps for messages: pairs, queue entries
+//! and receipts. Each is a JSON value in the module's data, under a key that begins with `quorate.`.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -10,7 +11,11 @@ use crate::host::Order;
 use crate::module::Module;
 use crate::place::{PARTITIONS_MAX, is_name};
 
-/// Returns the key of the record of a partition, in the collection `name`.
+/// Limits of one scan in [`all`].
+const SCAN_ENTRIES: u32 = 1000;
+const SCAN_BYTES: usize = 32 << 10;
+
+/// Returns the stored key of the record about a partition, in the collection `name`.
 pub(super) fn key(name: &str, service: &str, partition: u32) -> Vec<u8> {
     [name.as_bytes(), &[0], service.as_bytes(), &[0, partition as u8]].concat()
 }
@@ -39,20 +44,23 @@ pub(super) fn put<M: Module>(
     cx.store_mut().put(key, &json)
 }
 
-/// Returns all records of the collection `name`, each after `tidy`.
+/// Returns all records of the collection `name`. `trim` can remove large parts of each record, so
+/// that they are not all in memory at once.
 pub(super) fn all<T: DeserializeOwned>(
     cx: &ReadContext<'_>,
     name: &str,
-    tidy: fn(T) -> T,
+    trim: fn(T) -> T,
 ) -> Result<Vec<T>> {
-    let [mut start, end] = [0, 1].map(|byte| [name.as_bytes(), &[byte]].concat());
+    // All keys of the collection begin with its name and a zero byte.
+    let mut start = [name.as_bytes(), &[0]].concat();
+    let end = [name.as_bytes(), &[1]].concat();
     let mut records = Vec::new();
     loop {
-        let entries = cx.store().scan(&start, &end, Order::Ascending, 1000, 32 << 10)?;
-        let Some((last, _)) = entries.last() else { return Ok(records) };
-        start = [&last[..], &[0]].concat();
+        let entries = cx.store().scan(&start, &end, Order::Ascending, SCAN_ENTRIES, SCAN_BYTES)?;
+        let Some((last_key, _)) = entries.last() else { return Ok(records) };
+        start = [&last_key[..], &[0]].concat();
         for (_, json) in &entries {
-            records.push(tidy(decode(json)?));
+            records.push(trim(decode(json)?));
         }
     }
 }

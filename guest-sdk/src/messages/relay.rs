@@ -1,8 +1,22 @@
-//! The work of a relay, without I/O. The simulator and `quorate relay` send the requests.
+//! The logic of a relay, which carries messages from one cluster to another. It has no I/O: the
+//! simulator and `quorate relay` send the requests, and pass in their outcomes.
 //!
-//! A relay watches [`Query::Outbox`] of each sender, and runs rounds of a [`Courier`] for each pair in which messages
-//! wait. From time to time it also runs a round for the pairs that [`to_check`] returns. Any request may be lost, late
-//! or repeated, and several relays may serve the same pair. Queries must see all commands that were answered before.
+//! A relay watches [`Query::Outbox`] of each sender. For each *pair* of a sending and a receiving
+//! partition in which messages wait, it runs *rounds* of a [`Courier`]. From time to time it also
+//! runs a round for the pairs that [`to_check`] returns.
+//!
+//! A round is a state machine with one request in flight:
+//!
+//! 1. Read a batch from the sender.
+//! 2. Deliver the batch to the receiver.
+//! 3. Acknowledge it at the sender, with the receiver's receipt.
+//!
+//! For messages that are still [`UNROUTED`], step 2 checks the place of the receiver, and step 3
+//! tells the sender how many partitions it has. After a trap, a step is repeated with half as many
+//! messages. Any other failure ends the round by storing its reason at the sender.
+//!
+//! Any request may be lost, late or repeated, and several relays may serve the same pair. Queries
+//! must be linearizable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,14 +74,14 @@ impl Request {
     }
 }
 
-/// The result of a [`Request`]. If there is none, begin the next round.
+/// The result of a [`Request`]. If a request gets no answer, start a new round instead.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The response or answer.
     Success(Vec<u8>),
     /// The module has trapped, or the request was too large. Fewer messages may succeed.
     Trap(String),
-    /// The message of any other failure that the sender should show as the reason of a stop.
+    /// Any other failure. The sender stores this message as the reason why the pair is stopped.
     Error(String),
 }
 
@@ -91,24 +105,37 @@ pub enum Step {
 #[derive(Debug)]
 pub struct Courier {
     id: PairId,
+    /// The number of partitions of the receiving service, or 0 if the relay does not know it.
     count: u32,
     /// The partition that was last asked for its place. They take turns, because one may be down.
-    asked: u32,
+    last_asked: u32,
+    /// Maximum number of messages to read, deliver or route in one request.
     batch_limit: u32,
+    /// Maximum number of messages that the sender removes in one request.
     acknowledge_limit: u32,
     /// [`Pair::done`] at the start of the round.
     after: Position,
     waits_for: Awaited,
 }
 
+/// The state of a round: the answer that the courier waits for.
 #[derive(Debug)]
 enum Awaited {
-    /// The reason is set if only the pair is read, to store that reason.
-    Batch(Option<String>),
+    /// The sender's batch.
+    Batch,
+    /// The sender's pair without messages, because the batch was unreadable. To report this
+    /// `reason`, the courier needs the position of the pair.
+    PairWithoutMessages { reason: String },
+    /// The place of one of the receiver's partitions.
     Place,
+    /// The sender's response to [`Command::Route`].
     Routed,
+    /// The receiver's response to this delivery, which is kept for a retry.
     Delivered(Delivery),
-    Acknowledged(Option<Delivered>),
+    /// The sender's response to the report of this result, which is kept for a retry.
+    Acknowledged(Delivered),
+    /// The sender's response to a report that only sets or clears the reason for a stop.
+    ReasonStored,
 }
 
 impl Courier {
@@ -117,124 +144,164 @@ impl Courier {
         Self {
             id,
             count,
-            asked: 0,
+            last_asked: 0,
             batch_limit: BATCH_MESSAGES_MAX,
             acknowledge_limit: BATCH_MESSAGES_MAX,
             after: Position::default(),
-            waits_for: Awaited::Batch(None),
+            waits_for: Awaited::Batch,
         }
     }
 
-    /// Begins a round, and gives up the previous one.
+    /// Begins a round, and abandons the previous one.
     pub fn start(&mut self) -> Request {
-        self.read(None)
+        // Unrouted messages are moved within the sender, so the relay need not read them.
+        let limit = if self.id.to.partition == UNROUTED { 0 } else { self.batch_limit };
+        self.waits_for = Awaited::Batch;
+        self.batch_query(limit)
     }
 
-    /// Takes the outcome of the last request.
+    /// Takes the outcome of the last request, and returns the next step.
     pub fn next(&mut self, outcome: Outcome) -> Step {
-        let is_trap = matches!(outcome, Outcome::Trap(_));
-        match std::mem::replace(&mut self.waits_for, Awaited::Batch(None)) {
-            Awaited::Batch(reason) => match (decode::<Batch>(outcome), reason) {
-                (Ok(batch), reason) => self.carry(batch, reason),
-                (Err(why), Some(_)) => Step::Failed(why),
-                (Err(_), None) if is_trap && halve(&mut self.batch_limit) => {
-                    Step::Send(self.start())
-                }
-                (Err(why), None) => {
-                    Step::Send(self.read(Some(format!("cannot read the next message: {why}"))))
-                }
-            },
-            Awaited::Place => {
-                let to = self.receiver(self.asked);
-                match decode::<Option<Place>>(outcome).and_then(|it| to.check(it.as_ref())) {
-                    Ok(()) => self.route(),
-                    Err(why) => self.stop(format!("{to} takes no messages: {why}")),
-                }
-            }
-            Awaited::Routed => match decode(outcome) {
-                Ok(pair) => self.done(pair),
-                Err(_) if is_trap && halve(&mut self.batch_limit) => self.route(),
-                Err(why) => self.stop(format!("cannot route the next message: {why}")),
-            },
-            Awaited::Delivered(mut delivery) => {
-                let length = delivery.messages.len() as u32;
-                match decode(outcome) {
-                    Ok(delivered) => {
-                        grow(&mut self.batch_limit, length.into());
-                        self.acknowledge(delivered)
-                    }
-                    Err(_) if is_trap && length > 1 => {
-                        self.batch_limit = length / 2;
-                        delivery.messages.truncate(self.batch_limit as usize);
-                        self.deliver(delivery)
-                    }
-                    Err(why) => {
-                        let (to, number) = (&delivery.to, self.after.number + 1);
-                        self.stop(match &delivery.messages[..] {
-                            [only] if is_trap => {
-                                format!("{to} traps at message {number} ({}): {why}", only.name)
-                            }
-                            _ => format!("{to} takes no messages: {why}"),
-                        })
-                    }
-                }
-            }
-            Awaited::Acknowledged(delivered) => match (decode::<Pair>(outcome), delivered) {
-                (Ok(pair), _) => {
-                    let carried = pair.done.number.saturating_sub(self.after.number);
-                    grow(&mut self.acknowledge_limit, carried);
-                    self.done(pair)
-                }
-                (Err(_), Some(delivered)) if is_trap && halve(&mut self.acknowledge_limit) => {
-                    self.acknowledge(delivered)
-                }
-                (Err(why), Some(_)) => {
-                    let number = self.after.number + 1;
-                    self.stop(format!("the sender fails at the answer to message {number}: {why}"))
-                }
-                (Err(why), None) => Step::Failed(why),
-            },
+        match std::mem::replace(&mut self.waits_for, Awaited::Batch) {
+            Awaited::Batch => self.on_batch(outcome),
+            Awaited::PairWithoutMessages { reason } => self.on_pair(outcome, reason),
+            Awaited::Place => self.on_place(outcome),
+            Awaited::Routed => self.on_routed(outcome),
+            Awaited::Delivered(delivery) => self.on_delivered(outcome, delivery),
+            Awaited::Acknowledged(delivered) => self.on_acknowledged(outcome, delivered),
+            Awaited::ReasonStored => self.on_reason_stored(outcome),
         }
     }
 
-    fn read(&mut self, reason: Option<String>) -> Request {
+    fn on_batch(&mut self, outcome: Outcome) -> Step {
+        let is_trap = matches!(outcome, Outcome::Trap(_));
+        let why = match decode(outcome) {
+            Ok(batch) => return self.carry(batch),
+            Err(why) => why,
+        };
+        if is_trap && halve(&mut self.batch_limit) {
+            return Step::Send(self.start());
+        }
+        let reason = format!("cannot read the next message: {why}");
+        self.waits_for = Awaited::PairWithoutMessages { reason };
+        Step::Send(self.batch_query(0))
+    }
+
+    fn on_pair(&mut self, outcome: Outcome, reason: String) -> Step {
+        match decode::<Batch>(outcome) {
+            Ok(batch) => {
+                self.after = batch.pair.done;
+                self.stop(reason)
+            }
+            Err(why) => Step::Failed(why),
+        }
+    }
+
+    fn on_place(&mut self, outcome: Outcome) -> Step {
+        let expected = self.receiver(self.last_asked);
+        let found = decode::<Option<Place>>(outcome);
+        match found.and_then(|found| expected.check(found.as_ref())) {
+            Ok(()) => self.route(),
+            Err(why) => self.stop(format!("{expected} takes no messages: {why}")),
+        }
+    }
+
+    fn on_routed(&mut self, outcome: Outcome) -> Step {
+        let is_trap = matches!(outcome, Outcome::Trap(_));
+        let why = match decode(outcome) {
+            Ok(pair) => return self.done(pair),
+            Err(why) => why,
+        };
+        if is_trap && halve(&mut self.batch_limit) {
+            return self.route();
+        }
+        self.stop(format!("cannot route the next message: {why}"))
+    }
+
+    fn on_delivered(&mut self, outcome: Outcome, mut delivery: Delivery) -> Step {
+        let is_trap = matches!(outcome, Outcome::Trap(_));
+        let length = delivery.messages.len() as u32;
+        let why = match decode(outcome) {
+            Ok(delivered) => {
+                grow(&mut self.batch_limit, length.into());
+                return self.acknowledge(delivered);
+            }
+            Err(why) => why,
+        };
+        if is_trap && length > 1 {
+            self.batch_limit = length / 2;
+            delivery.messages.truncate(self.batch_limit as usize);
+            return self.deliver(delivery);
+        }
+        let to = &delivery.to;
+        let number = self.after.number + 1;
+        let reason = match &delivery.messages[..] {
+            [only] if is_trap => format!("{to} traps at message {number} ({}): {why}", only.name),
+            _ => format!("{to} takes no messages: {why}"),
+        };
+        self.stop(reason)
+    }
+
+    fn on_acknowledged(&mut self, outcome: Outcome, delivered: Delivered) -> Step {
+        let is_trap = matches!(outcome, Outcome::Trap(_));
+        let why = match decode(outcome) {
+            Ok(pair) => return self.done_after_report(pair),
+            Err(why) => why,
+        };
+        if is_trap && halve(&mut self.acknowledge_limit) {
+            return self.acknowledge(delivered);
+        }
+        let number = self.after.number + 1;
+        self.stop(format!("the sender cannot process the result of message {number}: {why}"))
+    }
+
+    fn on_reason_stored(&mut self, outcome: Outcome) -> Step {
+        match decode(outcome) {
+            Ok(pair) => self.done_after_report(pair),
+            Err(why) => Step::Failed(why),
+        }
+    }
+
+    fn batch_query(&self, limit: u32) -> Request {
         let Peer { service, partition } = self.id.to.clone();
-        let limit = if reason.is_some() || partition == UNROUTED { 0 } else { self.batch_limit };
-        self.waits_for = Awaited::Batch(reason);
         Request::query(&self.id.from, &Query::Batch(BatchQuery { service, partition, limit }))
     }
 
-    fn carry(&mut self, Batch { place, pair, messages }: Batch, reason: Option<String>) -> Step {
+    /// Decides what to do with a batch that was read from the sender.
+    fn carry(&mut self, batch: Batch) -> Step {
+        let Batch { place, pair, messages } = batch;
         self.after = pair.done.clone();
-        if let Some(reason) = reason {
-            return self.stop(reason);
-        }
-        let is_unknown = self.count < pair.partition.max(1);
-        if pair.waiting == 0 && is_unknown && pair.stopped.is_some() && pair.found.is_none() {
-            // Nothing waits for a receiver that is gone. A disagreement stays, because this relay may be out of date.
-            self.waits_for = Awaited::Acknowledged(None);
-            return self.report(None, None);
-        }
-        let has_count =
-            pair.partition == UNROUTED && pair.count == self.count && pair.stopped.is_none();
-        if pair.waiting == 0 && (is_unknown || has_count) {
-            return self.done(pair);
+        let is_receiver_unknown = self.count == 0 || pair.partition > self.count;
+
+        if pair.waiting == 0 {
+            if is_receiver_unknown && pair.stopped.is_some() && pair.found.is_none() {
+                // The receiver is gone, and nothing waits for it. A stop that comes from a
+                // disagreement stays, because this relay's list of services may be out of date.
+                return self.clear_reason();
+            }
+            let sender_knows_count =
+                pair.partition == UNROUTED && pair.count == self.count && pair.stopped.is_none();
+            if is_receiver_unknown || sender_knows_count {
+                return self.done(pair);
+            }
+            // The round continues without messages, to compare the two sides.
         }
         if let Err(why) = self.id.from.check(place.as_ref()) {
-            return self.stop(format!("the relay mistakes the sender: {why}"));
+            return self.stop(format!("the relay has the wrong place for the sender: {why}"));
         }
-        if is_unknown {
-            let (service, count) = (self.id.receiver(), self.count);
-            return self.stop(match count {
+        if is_receiver_unknown {
+            let service = self.id.receiver();
+            let reason = match self.count {
                 0 => format!("the relay knows no service {service}"),
-                _ => format!("the relay knows only {count} partitions of {service}"),
-            });
+                count => format!("the relay knows only {count} partitions of {service}"),
+            };
+            return self.stop(reason);
         }
         if pair.partition == UNROUTED {
-            self.asked = self.asked % self.count + 1;
-            self.waits_for = Awaited::Place;
-            return Step::Send(Request::query(&self.receiver(self.asked), &Query::Place(())));
+            return self.ask_for_place();
         }
+
+        // Within one service, the receiver also knows the sender as `self`.
         let Place { service, partition, .. } = self.id.from.clone();
         let service = if pair.service == OWN_SERVICE { pair.service } else { service };
         self.deliver(Delivery {
@@ -245,6 +312,13 @@ impl Courier {
             give_back: pair.give_back,
             messages,
         })
+    }
+
+    /// Asks a partition of the receiver for its place, which confirms the number of partitions.
+    fn ask_for_place(&mut self) -> Step {
+        self.last_asked = self.last_asked % self.count + 1;
+        self.waits_for = Awaited::Place;
+        Step::Send(Request::query(&self.receiver(self.last_asked), &Query::Place(())))
     }
 
     fn route(&mut self) -> Step {
@@ -262,25 +336,47 @@ impl Courier {
 
     fn acknowledge(&mut self, delivered: Delivered) -> Step {
         let step = self.report(Some(delivered.receipt.clone()), delivered.stopped.clone());
-        self.waits_for = Awaited::Acknowledged(Some(delivered));
+        self.waits_for = Awaited::Acknowledged(delivered);
         step
     }
 
+    /// Tells the sender that the pair is stopped, and why.
     fn stop(&mut self, reason: String) -> Step {
-        self.waits_for = Awaited::Acknowledged(None);
+        self.waits_for = Awaited::ReasonStored;
         self.report(None, Some(reason))
     }
 
+    /// Tells the sender that the pair is not stopped any more.
+    fn clear_reason(&mut self) -> Step {
+        self.waits_for = Awaited::ReasonStored;
+        self.report(None, None)
+    }
+
     fn report(&self, receipt: Option<Receipt>, stopped: Option<String>) -> Step {
-        let Peer { service, partition } = self.id.to.clone();
-        let (after, limit) = (self.after.clone(), self.acknowledge_limit);
-        let report = Acknowledgement { service, partition, after, limit, receipt, stopped };
+        let report = Acknowledgement {
+            service: self.id.to.service.clone(),
+            partition: self.id.to.partition,
+            after: self.after.clone(),
+            limit: self.acknowledge_limit,
+            receipt,
+            stopped,
+        };
         Step::Send(Request::command(&self.id.from, &Command::Acknowledge(report)))
     }
 
+    fn done_after_report(&mut self, pair: Pair) -> Step {
+        let carried = self.carried(&pair);
+        grow(&mut self.acknowledge_limit, carried);
+        self.done(pair)
+    }
+
     fn done(&self, pair: Pair) -> Step {
-        let carried = pair.done.number.saturating_sub(self.after.number);
-        Step::Done { carried, pair: Box::new(pair) }
+        Step::Done { carried: self.carried(&pair), pair: Box::new(pair) }
+    }
+
+    /// Returns the number of messages that have left the pair since the start of the round.
+    fn carried(&self, pair: &Pair) -> u64 {
+        pair.done.number.saturating_sub(self.after.number)
     }
 
     fn receiver(&self, partition: u32) -> Place {
@@ -296,38 +392,55 @@ pub fn to_check(
     outboxes: &BTreeMap<Place, OutboxStatus>,
     inboxes: &BTreeMap<Place, Vec<Receipt>>,
 ) -> BTreeSet<PairId> {
-    fn find<'a, T>(all: &'a BTreeMap<Place, T>, service: &str, number: u32) -> Option<&'a Place> {
-        all.keys().find(|place| place.service == service && place.partition == number)
-    }
-    let mut taken = BTreeMap::new();
-    for (to, receipt) in inboxes.iter().flat_map(|(to, all)| all.iter().map(move |it| (to, it))) {
-        let (sender, service) = match receipt.service.as_str() {
-            OWN_SERVICE => (&to.service, OWN_SERVICE),
-            _ => (&receipt.service, to.service.as_str()),
-        };
-        if let Some(from) = find(outboxes, sender, receipt.partition) {
-            let to = Peer { service: service.to_owned(), partition: to.partition };
-            taken.insert(PairId { from: from.clone(), to }, receipt.last.clone());
-        }
-    }
+    let mut received = positions_of_receivers(outboxes, inboxes);
     let mut ids = BTreeSet::new();
     for (from, status) in outboxes {
         for pair in &status.pairs {
             let id = PairId::new(from, pair);
-            let differs = taken.remove(&id).unwrap_or_default() != pair.done
-                && find(inboxes, id.receiver(), pair.partition).is_some();
+            let receivers_position = received.remove(&id).unwrap_or_default();
+            let has_receiver_answered =
+                find_place(inboxes, id.receiver(), pair.partition).is_some();
+            let sides_differ = has_receiver_answered && receivers_position != pair.done;
             let has_old_count = pair.count > 0
                 && inboxes.keys().any(|to| to.service == id.receiver() && to.count != pair.count);
-            if differs || has_old_count || pair.waiting > 0 || pair.stopped.is_some() {
+            if sides_differ || has_old_count || pair.waiting > 0 || pair.stopped.is_some() {
                 ids.insert(id);
             }
         }
     }
-    ids.extend(taken.into_keys());
+    // Only the receivers know the remaining pairs, so their senders were restored.
+    ids.extend(received.into_keys());
     ids
 }
 
-/// Returns false if the limit is 1 already.
+/// Returns how far the receiver of each pair has come. Leaves out senders that gave no answer.
+fn positions_of_receivers(
+    outboxes: &BTreeMap<Place, OutboxStatus>,
+    inboxes: &BTreeMap<Place, Vec<Receipt>>,
+) -> BTreeMap<PairId, Position> {
+    let mut positions = BTreeMap::new();
+    for (receiver, receipts) in inboxes {
+        for receipt in receipts {
+            let is_same_service = receipt.service == OWN_SERVICE;
+            let sender = if is_same_service { &receiver.service } else { &receipt.service };
+            let Some(from) = find_place(outboxes, sender, receipt.partition) else { continue };
+            let service = if is_same_service { OWN_SERVICE } else { receiver.service.as_str() };
+            let to = Peer { service: service.to_owned(), partition: receiver.partition };
+            positions.insert(PairId { from: from.clone(), to }, receipt.last.clone());
+        }
+    }
+    positions
+}
+
+fn find_place<'a, T>(
+    answers: &'a BTreeMap<Place, T>,
+    service: &str,
+    partition: u32,
+) -> Option<&'a Place> {
+    answers.keys().find(|place| place.service == service && place.partition == partition)
+}
+
+/// Halves a limit after a trap. Returns false if the limit is already 1.
 fn halve(limit: &mut u32) -> bool {
     let can_shrink = *limit > 1;
     *limit = limit.div_ceil(2);

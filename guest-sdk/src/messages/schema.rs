@@ -1,17 +1,28 @@
-//! The parts `messages` and `outboxes` of the schema (docs/internals/module-abi.md, "Schema").
+//! Describes a module's messages as JSON Schema, so that tools can check that a sender and its
+//! receiver fit together (docs/internals/module-abi.md, "Schema").
 
 use schemars::SchemaGenerator;
 use serde_json::{Value, json};
 
 use super::{MessageType, Messaging};
 
-/// Returns the part with the messages that the module accepts, and that with those it sends.
+/// The two parts of a module's schema that describe messages.
+pub(crate) struct MessageSchemas {
+    /// The messages that the module accepts, by name.
+    pub(crate) messages: Value,
+    /// The messages that the module sends, by receiving service and name.
+    pub(crate) outboxes: Value,
+}
+
+/// The generators are named from a client's view: `sent` describes what the module reads, and
+/// `received` what it writes.
 pub(crate) fn parts<M>(
     module: &Messaging<M>,
     sent: &mut SchemaGenerator,
     received: &mut SchemaGenerator,
-) -> (Value, Value) {
-    let (mut messages, mut outboxes) = (json!({}), json!({}));
+) -> MessageSchemas {
+    let mut messages = json!({});
+    let mut outboxes = json!({});
     for handler in module.handlers {
         let mut schema = message(&handler.message, sent);
         schema["x-from"] = handler.from.into();
@@ -24,14 +35,15 @@ pub(crate) fn parts<M>(
         let (service, name) = outbox.message.name.split_once('/').unwrap_or_default();
         outboxes[service][name] = message(&outbox.message, received);
     }
-    (messages, outboxes)
+    MessageSchemas { messages, outboxes }
 }
 
 fn message(message: &MessageType, generator: &mut SchemaGenerator) -> Value {
     let mut schema = (message.ty.schema)(generator);
     schema.ensure_object();
     if let Some(path) = message.key {
-        schema.insert("x-key".to_owned(), path.split('.').filter(|it| !it.is_empty()).collect());
+        let field_names = path.split('.').filter(|name| !name.is_empty());
+        schema.insert("x-key".to_owned(), field_names.collect());
     }
     schema.to_value()
 }

@@ -1,8 +1,10 @@
-//! Brings the collections up to date when the module replaces another version (docs/internals/module-abi.md,
-//! "Preparation").
+//! Brings the collections up to date when this module replaces a different version
+//! (docs/internals/module-abi.md, "Preparation").
 //!
-//! The other version may have lacked an index or a whole collection. It has then written rows, and got
-//! sessions and timers, that the collections of this version know nothing about.
+//! The previous version may have lacked an index or a whole collection. It has then written rows, and
+//! handled sessions and timers, without the collections of this version knowing. So at an activation,
+//! the host calls [`describe`] on the previous version, and passes the result to [`prepare`] of the
+//! new one. The preparation runs in steps, each of which is a log entry.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -13,10 +15,12 @@ use crate::store::session_hooks::session_after;
 use crate::store::{EncodeKey, Key, Store};
 use crate::wire::Returned;
 
-/// The name of a table, the name of its index, and whether the index is unique.
+/// The name of a table, the name of its index, and whether the index is unique. It is a tuple
+/// because module versions exchange it in the encoding of keys.
 pub(super) type IndexDescription = (String, String, bool);
 
-/// Describes a staged index that is not complete. No table has an empty name, so every library takes it as not kept.
+/// Describes a staged index that is still being filled. No table has an empty name, so even older
+/// libraries do not mistake it for a complete index.
 pub(super) fn unfinished(index: &str) -> IndexDescription {
     (String::new(), index.to_owned(), false)
 }
@@ -26,10 +30,12 @@ pub(super) fn unfinished(index: &str) -> IndexDescription {
 pub struct PreviousIndexes(Vec<IndexDescription>);
 
 impl PreviousIndexes {
+    /// Returns true if the replaced module has kept this index complete.
     pub(super) fn kept(&self, index: &IndexDescription) -> bool {
         self.0.contains(index)
     }
 
+    /// Returns true if the replaced module is still filling this staged index.
     pub(super) fn is_filling(&self, index: &str) -> bool {
         self.0.contains(&unfinished(index))
     }
@@ -39,7 +45,9 @@ impl PreviousIndexes {
 pub(crate) fn describe<M: Module>(store: Store<'_>) -> Result<Returned> {
     let mut description = Vec::new();
     for collection in M::COLLECTIONS {
-        collection.indexes(store)?.iter().for_each(|index| index.encode(&mut description));
+        for index in collection.indexes(store)? {
+            index.encode(&mut description);
+        }
     }
     Ok(Returned::Response(description))
 }
@@ -48,13 +56,15 @@ pub(crate) fn describe<M: Module>(store: Store<'_>) -> Result<Returned> {
 pub(crate) fn describe_background_work<M: Module>(store: Store<'_>) -> Result<Returned> {
     let mut tables = Vec::new();
     for collection in M::COLLECTIONS {
-        tables.extend(collection.background_work(store)?);
+        if let Some(json) = collection.background_work(store)? {
+            tables.push(json);
+        }
     }
     Ok(Returned::Response(format!("[{}]", tables.join(",")).into_bytes()))
 }
 
-/// Runs a step of `_quorate_prepare`. The cursor is the position of a collection in the module's list, and
-/// a stored key.
+/// Runs a step of `_quorate_prepare`. The cursor says where the previous step has stopped: the
+/// position of a collection in the module's list, followed by a stored key.
 pub(crate) fn prepare<M: Module>(
     cx: &mut Context<'_, M>,
     mut description: &[u8],
@@ -65,6 +75,7 @@ pub(crate) fn prepare<M: Module>(
     let first = u32::decode(&mut cursor).unwrap_or(0);
     let mut budget = Budget::STEP;
     for (position, collection) in (0_u32..).zip(M::COLLECTIONS).skip(first as usize) {
+        // The stored key applies only to the first collection of this step.
         let from = std::mem::take(&mut cursor);
         if let Some(next) = collection.prepare(cx, &previous, from, &mut budget)? {
             return Ok(Returned::More([&position.to_be_bytes(), &*next].concat()));
@@ -74,9 +85,12 @@ pub(crate) fn prepare<M: Module>(
         collection.activate(cx, &previous)?;
         collection.start(cx);
     }
-    if M::COLLECTIONS.iter().all(|collection| collection.sessions_prefix().is_none()) {
+    let tracks_sessions =
+        M::COLLECTIONS.iter().any(|collection| collection.sessions_prefix().is_some());
+    if !tracks_sessions {
         return Ok(Returned::Response(Vec::new()));
     }
-    let first = session_after(cx, SessionId::from_bytes([0; 16]))?;
-    Ok(Returned::Response([&[1], &*first].concat()))
+    // The byte 1 asks the host to compare its sessions with those in the data (`session_hooks.rs`).
+    let first_session = session_after(cx, SessionId::from_bytes([0; 16]))?;
+    Ok(Returned::Response([&[1], &*first_session].concat()))
 }

@@ -111,7 +111,8 @@ impl Host for Journal<'_> {
     }
 
     fn delete_range(&self, range: KeyRange<'_>, limit: u32) -> u32 {
-        let (limit, mut deleted) = (limit.min(SCAN_KEYS_MAX), 0);
+        let limit = limit.min(SCAN_KEYS_MAX);
+        let mut deleted = 0;
         while deleted < limit {
             let keys = self.scan(range, Order::Ascending, Parts::Keys, limit - deleted, 256 << 10);
             if keys.is_empty() {

@@ -1,4 +1,9 @@
-//! Decodes all stored data before a deployment (docs/internals/module-abi.md, "Check of the data").
+//! Checks that a new module can decode all stored data, before it is deployed
+//! (docs/internals/module-abi.md, "Check of the data").
+//!
+//! The host calls [`check_data`] again and again, each time from the key at which the last call has
+//! stopped. Each entry goes to the collection that owns it. Entries without an owner are reported, so
+//! that the host can warn of data that the new module would lose.
 
 use crate::error::{Error, Result};
 use crate::host::Order;
@@ -18,45 +23,54 @@ const CHECKED_BYTES: usize = 1 << 20;
 const NAME_BYTES_MAX: usize = 64;
 
 /// Decodes the stored entries from the key `start` on, until it reaches a limit. Returns the response of
-/// `quorate_check_data` (docs/internals/module-abi.md).
+/// `quorate_check_data`.
+///
+/// `is_prepared` is false if the module has not repaired its indexes for these entries yet
+/// (`activation.rs`). The indexes are then not checked.
 pub(crate) fn check_data<M: Module>(
     store: Store<'_>,
     start: &[u8],
     is_prepared: bool,
 ) -> Result<Vec<u8>> {
     let entries = store.scan(start, &[], Order::Ascending, CHECKED_ENTRIES, CHECKED_BYTES)?;
-    let (mut decoded, mut unknown) = (0_u32, Vec::new());
-    let (mut last, mut budget) = (None, Budget::new(CHECKED_BYTES));
+    let mut budget = Budget::new(CHECKED_BYTES);
+    let mut decoded_count = 0_u32;
+    let mut unknown_names = Vec::new();
+    let mut last_key = None;
     for (key, value) in &entries {
         if budget.is_spent() {
             break;
         }
-        last = Some(key);
+        last_key = Some(key);
         let name = key.split(|byte| *byte == 0).next().unwrap_or_default();
         let mut collections = M::COLLECTIONS.iter();
-        match collections.find_map(|owner| Some((owner, owner.check_entry(key, value)?))) {
-            // The preparation replaces entries of an index that do not fit.
-            Some((owner, _)) if !is_prepared && owner.has_index(&String::from_utf8_lossy(name)) => {
+        let owned = collections.find_map(|owner| Some((owner, owner.check_entry(key, value)?)));
+        let Some((owner, decoded)) = owned else {
+            let name = &name[..name.len().min(NAME_BYTES_MAX)];
+            if !is_library_key::<M>(key) && unknown_names.last() != Some(&name) {
+                unknown_names.push(name);
             }
-            Some((owner, checked)) => {
-                checked.map_err(|error| with_key(&error, key, &owner.stored()))?;
-                if is_prepared {
-                    owner.check_indexes(store, key, value, &mut budget)?;
-                }
-                decoded += 1;
-            }
-            None if is_library_key::<M>(key) => {}
-            None => {
-                let name = &name[..name.len().min(NAME_BYTES_MAX)];
-                if unknown.last() != Some(&name) {
-                    unknown.push(name);
-                }
-            }
+            continue;
+        };
+        if !is_prepared && owner.has_index(&String::from_utf8_lossy(name)) {
+            // The preparation will replace the entries of an index that do not fit.
+            continue;
         }
+        decoded.map_err(|error| with_key(&error, key, &owner.stored()))?;
+        if is_prepared {
+            owner.check_indexes(store, key, value, &mut budget)?;
+        }
+        decoded_count += 1;
     }
-    let next = last.map_or_else(Vec::new, |last| after(last.clone()));
-    let length = next.len() as u32;
-    Ok([&decoded.to_le_bytes(), &length.to_le_bytes(), &*next, &unknown.join(&0)].concat())
+
+    // An empty key tells the host that the check is complete.
+    let next_key = match last_key {
+        Some(last_key) => after(last_key.clone()),
+        None => Vec::new(),
+    };
+    let key_length = next_key.len() as u32;
+    let names = unknown_names.join(&0);
+    Ok([&decoded_count.to_le_bytes(), &key_length.to_le_bytes(), &*next_key, &names].concat())
 }
 
 /// Returns true for a stored key that belongs to this library, and to no collection.

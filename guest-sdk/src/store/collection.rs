@@ -1,4 +1,7 @@
-//! The list of a module's collections.
+//! The trait through which the library reaches all collections of a module, whatever their types.
+//!
+//! The library calls each collection in [`Module::COLLECTIONS`] to check and prepare a deployment,
+//! and to report timers and sessions. Authors only write that list, so all methods are hidden.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -44,7 +47,7 @@ pub trait Collection<M: Module>: Sealed {
         Ok(Vec::new())
     }
 
-    /// Returns JSON for operators, if the collection has something to report.
+    /// Describes the collection's background work for operators, as JSON, if there is any.
     #[doc(hidden)]
     fn background_work(&self, store: Store<'_>) -> Result<Option<String>> {
         let _ = store;
@@ -78,8 +81,8 @@ pub trait Collection<M: Module>: Sealed {
         Ok(())
     }
 
-    /// Repairs the data of another version of the module, from the stored key `from` on. Returns the key
-    /// at which to continue, if the budget ends first. Must not have effects.
+    /// Repairs the data of the previous version of the module, from the stored key `from` on. Returns the key
+    /// at which to continue, if the budget runs out first. Must not set timers or send requests.
     #[doc(hidden)]
     fn prepare(
         &self,
@@ -92,21 +95,21 @@ pub trait Collection<M: Module>: Sealed {
         Ok(None)
     }
 
-    /// Called when all collections are prepared. May have effects.
+    /// Called when all collections are prepared. May set timers and send requests.
     #[doc(hidden)]
     fn activate(&self, cx: &mut Context<'_, M>, previous: &PreviousIndexes) -> Result<()> {
         let _ = (cx, previous);
         Ok(())
     }
 
-    /// Called last at each installation and deployment. May have effects.
+    /// Called last at each installation and deployment. May set timers and send requests.
     #[doc(hidden)]
     fn start(&self, cx: &mut Context<'_, M>) {
         let _ = cx;
     }
 
-    /// Returns the prefix of the stored keys that continue with a session, if the collection follows
-    /// sessions.
+    /// If the collection tracks sessions, returns the prefix of those stored keys in which a session
+    /// id comes next.
     #[doc(hidden)]
     fn sessions_prefix(&self) -> Option<Vec<u8>> {
         None
@@ -124,14 +127,14 @@ pub trait Collection<M: Module>: Sealed {
         Ok(false)
     }
 
-    /// Removes the entries of an ended session. Returns false if it has more.
+    /// Removes the entries of an ended session. Returns false if some are left for a later call.
     #[doc(hidden)]
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) -> Result<bool> {
         let _ = (cx, session, reason);
         Ok(true)
     }
 
-    /// Returns false if the timer does not belong to this collection.
+    /// Handles a timer that has fired. Returns false if it does not belong to this collection.
     #[doc(hidden)]
     fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
         let _ = (cx, timer);

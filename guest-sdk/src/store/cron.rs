@@ -1,13 +1,20 @@
-//! The times of a cron expression in its time zone. All times are minutes since 1970.
+//! Computes when a cron expression is next due, in its time zone. `#[module]` parses the expression
+//! at compile time (`macros/src/cron.rs`).
+//!
+//! All times are minutes since 1970. They are in UTC unless they are called *local*. An *offset* is
+//! the local time minus UTC, in minutes. A *change* is a change of the offset, as at the start and
+//! the end of daylight saving time.
 
 use crate::calendar::{DAY_MINUTES, Date, weekday};
 
+/// The bits of the field `hour` for `*`.
 const EVERY_HOUR: u64 = (1 << 24) - 1;
 
-/// An expression that `#[module]` has read. It has checked that such a time exists.
+/// A parsed expression. `#[module]` has checked that it matches some time.
 #[derive(Debug, Clone, Copy)]
 pub struct Cron {
-    /// A bit for each minute, hour, day of month, month and day of week.
+    /// The matching minutes, hours, days of the month, months and days of the week, each as a bit
+    /// set. A day matches if it is in either of the two sets of days.
     pub fields: [u64; 5],
     /// The zone of these fields.
     pub zone: TimeZone,
@@ -18,59 +25,65 @@ pub struct Cron {
 pub struct TimeZone {
     /// The offset of a zone without yearly changes, after its last dated one.
     pub offset: i64,
-    /// The month, the week, the day of week and the minute in UTC of each change, and the offset before it.
+    /// Five numbers for each yearly change: the month, the week, the day of week, the minute of that
+    /// day in UTC, and the offset before the change.
     pub yearly: &'static [i64],
-    /// The time of each change, and the offset before it.
+    /// Two numbers for each change that comes before the yearly ones: its time, and the offset
+    /// before it.
     pub dated: &'static [i64],
 }
 
-/// The time up to the next change of the clocks.
+/// A stretch of time with one offset.
 struct Period {
     offset: i64,
+    /// The time of the next change.
     end: i64,
 }
 
 impl Cron {
-    /// Returns the first time after the minute `after`.
+    /// Returns the first due time after the minute `after`.
     ///
-    /// A time that the clocks skip is due when they do so, and one that they repeat is due once. An expression for
-    /// every hour keeps its rhythm instead.
+    /// If the clocks skip a matching time, it is due at the change. If they repeat one, it is due only
+    /// the first time. An expression for every hour has neither rule, and keeps its rhythm.
     pub fn next_minute(self, after: i64) -> i64 {
-        let keeps_rhythm = self.fields[1] == EVERY_HOUR;
+        let [_, hours, ..] = self.fields;
+        let runs_every_hour = hours == EVERY_HOUR;
         let mut period = self.zone.period(after);
-        let mut first = after + 1;
+        let mut earliest = after + 1;
         loop {
-            let local = self.first_match(first + period.offset);
-            let due = local - period.offset;
+            let local_match = self.first_match(earliest + period.offset);
+            let due = local_match - period.offset;
             if due < period.end {
-                if keeps_rhythm || !self.zone.repeats_a_time(due) {
+                if runs_every_hour || !self.zone.repeats_a_time(due) {
                     return due;
                 }
-                first = due + 1;
+                earliest = due + 1;
                 continue;
             }
-            first = period.end;
-            period = self.zone.period(first);
-            if !keeps_rhythm && local < first + period.offset {
-                return first;
+            // The offset changes before the match, so search again from the change.
+            earliest = period.end;
+            period = self.zone.period(earliest);
+            let is_match_skipped = local_match < earliest + period.offset;
+            if is_match_skipped && !runs_every_hour {
+                return earliest;
             }
         }
     }
 
-    /// Returns the first local time from `minute` on that the fields name.
+    /// Returns the first local time from `minute` on that matches the fields.
     fn first_match(self, mut minute: i64) -> i64 {
         let [minutes, hours, days, months, weekdays] = self.fields;
         let has = |bits: u64, value: i64| (bits >> value) & 1 == 1;
         loop {
             let day = minute.div_euclid(DAY_MINUTES);
-            let of_day = minute.rem_euclid(DAY_MINUTES);
+            let minute_of_day = minute.rem_euclid(DAY_MINUTES);
             let date = Date::from_days(day);
             let is_day = has(days, date.day) || has(weekdays, weekday(day));
             if !is_day || !has(months, date.month) {
-                minute += DAY_MINUTES - of_day;
-            } else if !has(hours, of_day / 60) {
-                minute += 60 - of_day % 60;
-            } else if !has(minutes, of_day % 60) {
+                minute += DAY_MINUTES - minute_of_day;
+            } else if !has(hours, minute_of_day / 60) {
+                minute += 60 - minute_of_day % 60;
+            } else if !has(minutes, minute_of_day % 60) {
                 minute += 1;
             } else {
                 return minute;
@@ -80,29 +93,39 @@ impl Cron {
 }
 
 impl TimeZone {
+    /// Returns the period that contains `minute`.
     fn period(self, minute: i64) -> Period {
-        let dated = self.dated.as_chunks().0.iter().map(|&[end, offset]| Period { offset, end });
-        let year = Date::from_days(minute.div_euclid(DAY_MINUTES)).year;
-        let yearly = [year, year + 1].into_iter().flat_map(|year| {
-            self.yearly.as_chunks().0.iter().map(move |&[month, week, day, of_day, offset]| {
-                Period { offset, end: DAY_MINUTES * nth_weekday(year, month, week, day) + of_day }
-            })
-        });
-        let last = Period { offset: self.offset, end: i64::MAX };
-        dated.chain(yearly).find(|period| minute < period.end).unwrap_or(last)
+        let (dated, _) = self.dated.as_chunks::<2>();
+        for &[end, offset] in dated {
+            if minute < end {
+                return Period { offset, end };
+            }
+        }
+        let (yearly, _) = self.yearly.as_chunks::<5>();
+        let this_year = Date::from_days(minute.div_euclid(DAY_MINUTES)).year;
+        for year in [this_year, this_year + 1] {
+            for &[month, week, day_of_week, minute_of_day, offset] in yearly {
+                let end = DAY_MINUTES * nth_weekday(year, month, week, day_of_week) + minute_of_day;
+                if minute < end {
+                    return Period { offset, end };
+                }
+            }
+        }
+        Period { offset: self.offset, end: i64::MAX }
     }
 
-    /// Returns true if the clocks have shown the same time before they were put back.
+    /// Returns true if the clocks showed the local time of `minute` once before, and were then put back.
     fn repeats_a_time(self, minute: i64) -> bool {
-        let earlier = self.period(minute - DAY_MINUTES);
-        let shift = earlier.offset - self.period(minute).offset;
-        shift > 0 && minute - shift < earlier.end
+        let day_before = self.period(minute - DAY_MINUTES);
+        let put_back_by = day_before.offset - self.period(minute).offset;
+        put_back_by > 0 && minute - put_back_by < day_before.end
     }
 }
 
-/// Returns days since 1970. The week 5 is the last one of its month.
+/// Returns a day such as the second Sunday in March, in days since 1970. Week 5 means the last one.
 fn nth_weekday(year: i64, month: i64, week: i64, day_of_week: i64) -> i64 {
-    let first = Date { year, month, day: 1 }.days();
-    let day = first + (day_of_week - weekday(first)).rem_euclid(7) + 7 * (week - 1);
+    let first_of_month = Date { year, month, day: 1 }.days();
+    let in_first_week = first_of_month + (day_of_week - weekday(first_of_month)).rem_euclid(7);
+    let day = in_first_week + 7 * (week - 1);
     if Date::from_days(day).month == month { day } else { day - 7 }
 }

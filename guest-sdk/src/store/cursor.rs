@@ -1,4 +1,5 @@
-//! Reads a range of stored entries in batches.
+//! Ranges of stored keys, and a cursor that reads such a range. Each call of the host costs fuel, so
+//! the cursor reads in batches. All iterators and pages of the collections are built on it.
 
 use std::ops::{Bound, RangeBounds};
 use std::vec;
@@ -21,6 +22,7 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
+    /// Returns the range of the keys in `bounds`, in the collection `name`.
     pub(super) fn of<Q: EncodeKey + ?Sized>(name: Name, bounds: &impl RangeBounds<Q>) -> Self {
         let start = match bounds.start_bound() {
             Bound::Included(key) => name.key(key),
@@ -55,6 +57,7 @@ impl Bounds {
         Self { start: name.prefix(), end: past(name.prefix()) }
     }
 
+    /// Returns the range of the keys whose first field is `first`.
     pub(super) fn of_prefix<Q: EncodeKey + ?Sized>(name: Name, first: &Q) -> Self {
         let start = name.key(first);
         Self { end: past(start.clone()), start }
@@ -87,6 +90,7 @@ impl Bounds {
         !self.end.is_empty() && self.start >= self.end
     }
 
+    /// Deletes the first `limit` keys of the range, and returns their number.
     pub(super) fn delete(&self, store: &mut StoreMut<'_>, limit: u32) -> Result<u32> {
         if self.is_empty() {
             return Ok(0);
@@ -118,10 +122,13 @@ pub(super) fn past(mut prefix: Vec<u8>) -> Vec<u8> {
 /// Reads stored entries in batches.
 pub(super) struct Cursor<'a> {
     store: Store<'a>,
+    /// The keys that are not fetched yet.
     pub(super) bounds: Bounds,
     pub(super) order: Order,
     parts: Parts,
+    /// The entries that are fetched, but not returned yet.
     batch: vec::IntoIter<Entry>,
+    /// The size of the next batch.
     batch_entries: u32,
     ended: bool,
 }
@@ -148,7 +155,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Skips the entries behind the stored key `last`. The range never grows.
+    /// Makes the stored key `last` the final one. The range never grows.
     pub(super) fn end_with(&mut self, last: Vec<u8>) {
         let Bounds { start, end } = &mut self.bounds;
         match self.order {
@@ -164,7 +171,7 @@ impl<'a> Cursor<'a> {
         if self.ended {
             return Ok(None);
         }
-        // After an error, the iterator ends.
+        // Only a batch with entries resets this. So the cursor also ends after an error.
         self.ended = true;
         let Bounds { start, end } = &self.bounds;
         check_key(start)?;

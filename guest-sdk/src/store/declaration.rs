@@ -1,4 +1,8 @@
-//! Checks the lists of collections and indexes, which authors keep by hand.
+//! Checks that a module lists each collection and index that it uses, under a name of its own.
+//!
+//! An author declares a collection as a constant, its *handle*, and also adds it to a list by hand.
+//! If it is missing there, a deployment would not check its data. If two handles have the same name,
+//! they would overwrite each other's entries.
 
 use std::panic::Location;
 
@@ -6,11 +10,12 @@ use crate::module::Module;
 use crate::store::Name;
 use crate::store::stored::Stored;
 
-/// The name of a handle, and its place in the source. The place tells a listed handle from a copy of its line.
+/// Identifies a handle by its name and its location in the source. The location tells a listed handle
+/// from an unlisted one with the same name.
 #[derive(Debug, Clone, Copy)]
 pub struct Declaration {
     pub(super) name: Name,
-    /// A hash of the name and the place.
+    /// A hash of the name and the location.
     id: u64,
 }
 
@@ -18,9 +23,10 @@ impl Declaration {
     /// Each function between the author's code and this one needs `#[track_caller]`.
     #[track_caller]
     pub(super) const fn new(name: &'static str) -> Self {
-        let place = Location::caller();
-        let position = (place.line() as u64) << 32 | place.column() as u64;
-        Self { name: Name::new(name), id: hash(hash(position, place.file()), name) }
+        let location = Location::caller();
+        let line_and_column = (location.line() as u64) << 32 | location.column() as u64;
+        let id = hash(hash(line_and_column, location.file()), name);
+        Self { name: Name::new(name), id }
     }
 }
 
@@ -30,7 +36,7 @@ impl PartialEq for Declaration {
     }
 }
 
-/// FNV-1a.
+/// Continues the hash `start` with `text`, by FNV-1a.
 const fn hash(start: u64, text: &str) -> u64 {
     let mut hash = start.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut rest = text.as_bytes();
@@ -43,15 +49,14 @@ const fn hash(start: u64, text: &str) -> u64 {
 
 /// Panics if `M` lacks a handle that it uses. A deployment would not check its data.
 pub(crate) fn assert_listed<M: Module>(handle: &Declaration) {
-    // A module may still read or clear a collection that it has given up.
-    if !M::COLLECTIONS.iter().any(|collection| collection.declares(handle))
-        && !M::DROPPED.contains(&handle.name.0)
-    {
+    let is_listed = M::COLLECTIONS.iter().any(|collection| collection.declares(handle));
+    // A module may still read or clear a collection that it has dropped.
+    if !is_listed && !M::DROPPED.contains(&handle.name.0) {
         refuse_unlisted::<M>(handle.name.0);
     }
 }
 
-/// As [`assert_listed`], but another handle may have the name.
+/// As [`assert_listed`], but any listed handle with the same name will do.
 pub(crate) fn assert_name_listed<M: Module>(handle: &Declaration) {
     if !M::COLLECTIONS.iter().any(|collection| collection.name() == handle.name.0) {
         refuse_unlisted::<M>(handle.name.0);

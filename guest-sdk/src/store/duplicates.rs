@@ -1,7 +1,12 @@
-//! Notes on the fields that several rows share in a staged unique index.
+//! Tracks the duplicates in a unique index that is still *staged*: being filled in the background,
+//! and not readable yet.
 //!
-//! Such an index accepts duplicates, because it is not complete yet. Each write keeps the notes up to date. So the
-//! deployment that begins to use the index finds all duplicates without a scan.
+//! Such an index is incomplete, so it cannot refuse duplicates. Instead, each write keeps a *note*
+//! for every field value that several rows share. The later deployment that begins to use the index
+//! then finds all duplicates without a scan.
+//!
+//! An index entry has the key `INDEX 0 FIELD ROW_KEY`. Its note has the key
+//! `quorate.duplicates 0 INDEX 0 FIELD`, and an empty value.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -10,14 +15,15 @@ use crate::module::Module;
 use crate::store::cursor::past;
 use crate::store::{Name, Store};
 
-/// In the key of a note, the start of the index entries follows this prefix: the name of the index, and the field.
 pub(super) const NOTES: Name = Name("quorate.duplicates");
-/// Number of notes that are read for a message.
+/// Maximum number of notes that are read to report duplicates.
 const READ_MAX: u32 = 10;
 
-/// Returns the key of the note for the entries that begin with `field`, unless the store would refuse that key.
-pub(super) fn note_key(field: &[u8]) -> Option<Vec<u8>> {
-    Some([&NOTES.prefix(), field].concat()).filter(|key| key.len() <= KEY_BYTES_MAX)
+/// Returns the key of the note for the index entries that begin with `entry_prefix`, which is
+/// `INDEX 0 FIELD`. Returns `None` if that key would be too long to store.
+pub(super) fn note_key(entry_prefix: &[u8]) -> Option<Vec<u8>> {
+    let key = [&NOTES.prefix(), entry_prefix].concat();
+    if key.len() <= KEY_BYTES_MAX { Some(key) } else { None }
 }
 
 pub(super) fn prefix_of_notes(index: &str) -> Vec<u8> {
@@ -39,17 +45,22 @@ pub(super) fn has_notes(store: Store<'_>, index: &str) -> Result<bool> {
     Ok(!first_notes(store, index)?.is_empty())
 }
 
-/// Deletes the notes that are left from the time in which an index was staged. Notes beyond the limit of a scan stay,
-/// and are harmless, because their entries are always looked up.
+/// Deletes the notes of an index that is no longer staged. Notes beyond the limit of one scan stay.
+/// They are harmless, because a note counts only if its index entries exist.
 pub(super) fn delete_notes<M: Module>(cx: &mut Context<'_, M>, index: &str) -> Result<()> {
     let prefix = prefix_of_notes(index);
     cx.store_mut().delete_range(&prefix, &past(prefix.clone()), SCAN_KEYS_MAX).map(drop)
 }
 
-/// Returns two entries for each of the first fields that have a note.
+/// Returns the keys of two conflicting index entries, for each of the first notes.
 pub(super) fn first_duplicates(store: Store<'_>, index: &str) -> Result<Vec<[Vec<u8>; 2]>> {
-    let notes = first_notes(store, index)?;
-    notes.iter().filter_map(|(note, _)| first_two_entries(store, note).transpose()).collect()
+    let mut duplicates = Vec::new();
+    for (note, _) in first_notes(store, index)? {
+        if let Some(entries) = first_two_entries(store, &note)? {
+            duplicates.push(entries);
+        }
+    }
+    Ok(duplicates)
 }
 
 fn first_notes(store: Store<'_>, index: &str) -> Result<Vec<Entry>> {
@@ -57,9 +68,10 @@ fn first_notes(store: Store<'_>, index: &str) -> Result<Vec<Entry>> {
     store.scan(&prefix, &past(prefix.clone()), Order::Ascending, READ_MAX, 16 << 10)
 }
 
+/// Returns the keys of the first two index entries for a note, or `None` if there are fewer.
 fn first_two_entries(store: Store<'_>, note: &[u8]) -> Result<Option<[Vec<u8>; 2]>> {
-    let field = NOTES.strip(note).unwrap_or_default();
-    let entries = store.scan(field, &past(field.to_vec()), Order::Ascending, 2, 4 << 10)?;
+    let prefix = NOTES.strip(note).unwrap_or_default();
+    let entries = store.scan(prefix, &past(prefix.to_vec()), Order::Ascending, 2, 4 << 10)?;
     let keys: Vec<_> = entries.into_iter().map(|(key, _)| key).collect();
     Ok(keys.try_into().ok())
 }

@@ -1,4 +1,4 @@
-//! A job, as the module and the workers see it.
+//! The public types that describe a job. `job_scheduler.rs` explains how a job changes its state.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

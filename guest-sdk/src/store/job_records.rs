@@ -1,5 +1,9 @@
-//! The stored form of jobs and their workers. All keys have the prefix of the collection. The totals have only
-//! the prefix, and the other keys go on with one byte for their kind.
+//! Reads and writes the stored records of one collection of jobs. `job_scheduler.rs` decides what to
+//! change.
+//!
+//! All keys begin with the prefix of the collection. The totals are stored under the prefix alone.
+//! In all other keys, one byte for the kind of record comes next. Three kinds have no value, and serve
+//! as sorted indexes: [`WAITING`], [`FAILED`] and [`FREE`].
 
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
@@ -19,12 +23,12 @@ use crate::work::WORK_ON;
 
 /// Maximum size of a new job in JSON.
 const JOB_BYTES_MAX: usize = 128 << 10;
-/// Number of lost jobs for each slot, after which a worker without a report gets no more. A short
-/// interruption loses only one for each slot.
+/// A worker gets no more jobs once it has lost this many for each of its slots, without a report in
+/// between. A short interruption loses only one job for each slot.
 const LOST_PER_SLOT_MAX: u32 = 3;
 
-// First fields of the keys.
-/// The key of a job, with its id.
+// The kinds of records, and what follows the kind in their keys.
+/// A job, with its id.
 pub(super) const JOB: u8 = 0;
 /// A waiting job, with its capability and id.
 const WAITING: u8 = 1;
@@ -39,15 +43,30 @@ pub(super) const KEY: u8 = 5;
 /// The result of a typed job that the module has not taken yet, with its id.
 pub(super) const RESULT: u8 = 6;
 
-/// Key of a free worker, ordered by the number of its jobs and [`Worker::since`]. The first one gets the
-/// next job.
+/// The key of a [`FREE`] record: `((FREE, capability), (number of jobs, since), session)`. So the
+/// first worker with a capability is the least busy one, and gets the next job.
 type FreeKey = ((u8, String), (u32, Timestamp), SessionId);
 
-/// A session with capabilities.
+/// The reason why a job is deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removal {
+    Finished,
+    Cancelled,
+}
+
+/// The oldest job that waits for a worker.
+pub(super) struct WaitingJob {
+    pub(super) id: u64,
+    /// The stored key of its [`WAITING`] record.
+    pub(super) index_key: Vec<u8>,
+}
+
+/// A session that takes jobs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Worker {
     pub(super) session: SessionId,
     pub(super) capabilities: Vec<String>,
+    /// Maximum number of jobs at a time.
     pub(super) slots: usize,
     /// Ids of the jobs that the worker has.
     pub(super) jobs: Vec<u64>,
@@ -55,12 +74,14 @@ pub(super) struct Worker {
     pub(super) since: Timestamp,
     /// Number of jobs that the worker has lost since its last report.
     pub(super) lost: u32,
-    /// The ones of `jobs` that the worker has not confirmed yet. `None` if it confirms no jobs.
+    /// The ids in `jobs` that the worker has not confirmed yet. `None` for a worker that begins its
+    /// jobs without confirming them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) offers: Option<Vec<u64>>,
 }
 
 impl JobTotals {
+    /// Returns the counter for the jobs in this state.
     fn of(&mut self, state: JobState) -> &mut u64 {
         match state {
             JobState::Waiting => &mut self.waiting,
@@ -110,29 +131,38 @@ impl Worker {
     /// Removes a job from the offers. Returns false if it was not among them.
     pub(super) fn take_offer(&mut self, job: u64) -> bool {
         let Some(offers) = &mut self.offers else { return false };
-        let position = offers.iter().position(|other| *other == job);
-        position.map(|position| offers.remove(position)).is_some()
+        let Some(position) = offers.iter().position(|other| *other == job) else { return false };
+        offers.remove(position);
+        true
     }
 
-    /// Returns the keys of a free worker. Empty if the worker is not free.
+    /// Returns the keys of the worker's [`FREE`] records: one for each capability, or none if the
+    /// worker is not free.
     fn free_keys(&self) -> impl Iterator<Item = FreeKey> {
         let order = (self.jobs.len() as u32, self.since);
-        let capabilities = self.capabilities.iter().filter(|_| self.is_free());
-        capabilities.map(move |capability| ((FREE, capability.clone()), order, self.session))
+        let capabilities: &[String] = if self.is_free() { &self.capabilities } else { &[] };
+        capabilities.iter().map(move |capability| ((FREE, capability.clone()), order, self.session))
     }
 }
 
 pub(super) struct JobRecords<J> {
     pub(super) name: Name,
     pub(super) declaration: Declaration,
-    /// All workers of typed jobs have the same capability. Older jobs may name another one.
+    /// True for `TypedJobs`, whose workers all have the same capability and can take any job. A job
+    /// from an earlier version of the module may still name a different capability.
     is_typed: bool,
     types: PhantomData<J>,
 }
 
 impl<J> JobRecords<J> {
-    pub(super) const fn new(declaration: Declaration, is_typed: bool) -> Self {
-        Self { name: declaration.name, declaration, is_typed, types: PhantomData }
+    /// Creates the records of `Jobs`.
+    pub(super) const fn plain(declaration: Declaration) -> Self {
+        Self { name: declaration.name, declaration, is_typed: false, types: PhantomData }
+    }
+
+    /// Creates the records of `TypedJobs`.
+    pub(super) const fn typed(declaration: Declaration) -> Self {
+        Self { name: declaration.name, declaration, is_typed: true, types: PhantomData }
     }
 
     pub(super) fn typed_capability(&self) -> String {
@@ -151,6 +181,8 @@ impl<J> JobRecords<J> {
     pub(super) fn workers_prefix(&self) -> Vec<u8> {
         self.name.key(&WORKER)
     }
+
+    // Each kind of record is a typed view of the same collection.
 
     fn stored_totals(&self) -> Item<JobTotals, Numbers> {
         Item::declared(self.declaration)
@@ -182,7 +214,7 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         self.jobs().get(cx, &(JOB, id))
     }
 
-    /// Returns a job that is to be moved, and counts its size.
+    /// Returns a job, and charges its size to `budget`.
     pub(super) fn load(
         &self,
         cx: &ReadContext<'_>,
@@ -194,7 +226,8 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         stored.map(|stored| self.name.decode_value::<Job<J>, Json>(&stored)).transpose()
     }
 
-    /// Stores a job in a new state. The caller takes it from the waiting ones.
+    /// Stores a job in a new state, and updates the totals. If the job was waiting, the caller must
+    /// delete its [`WAITING`] record.
     pub(super) fn save<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -211,29 +244,42 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         *totals.of(state) += 1;
         self.stored_totals().set(cx, &totals)?;
         job.state = state;
-        let value =
-            if is_new { self.name.encode_value::<_, Json>(&*job)?.0 } else { to_json(job)? };
-        if is_new && value.len() > JOB_BYTES_MAX {
+        let value = if is_new { self.encode_new(job)? } else { to_json(job)? };
+        cx.store_mut().put(&self.name.key(&(JOB, job.id)), &value)?;
+        if let Some(key) = self.index_key(job) {
+            cx.store_mut().put(&key, &[])?;
+        }
+        Ok(())
+    }
+
+    /// Encodes a job for the first time, and checks that it is small enough and can be read again.
+    fn encode_new(&self, job: &Job<J>) -> Result<Vec<u8>> {
+        let (value, _) = self.name.encode_value::<Job<J>, Json>(job)?;
+        if value.len() > JOB_BYTES_MAX {
             let text =
                 format!("a job of {} bytes, at most {JOB_BYTES_MAX} are stored", value.len());
             return Err(Error::reserved(Error::VALUE_TOO_LARGE, text));
         }
-        cx.store_mut().put(&self.name.key(&(JOB, job.id)), &value)?;
-        self.list_key(job).map_or(Ok(()), |key| cx.store_mut().put(&key, &[]))
+        Ok(value)
     }
 
     pub(super) fn delete<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
         job: &Job<J>,
-        is_finished: bool,
+        removal: Removal,
     ) -> Result<()> {
         let mut totals = self.totals(cx)?;
         *totals.of(job.state) -= 1;
-        totals.finished += u64::from(is_finished);
+        if removal == Removal::Finished {
+            totals.finished += 1;
+        }
         self.stored_totals().set(cx, &totals)?;
         self.remove_job(cx, job.id)?;
-        self.list_key(job).map_or(Ok(()), |key| cx.store_mut().delete(&key))
+        if let Some(key) = self.index_key(job) {
+            cx.store_mut().delete(&key)?;
+        }
+        Ok(())
     }
 
     /// Deletes the oldest failed job, if there are more than `max`.
@@ -250,25 +296,30 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         self.remove_job(cx, id)
     }
 
-    /// Returns the stored key and the id of the oldest job that waits for one of these capabilities.
+    /// Returns the oldest job that waits for one of these capabilities.
     pub(super) fn oldest_waiting(
         &self,
         cx: &ReadContext<'_>,
         capabilities: &[String],
-    ) -> Result<Option<(Vec<u8>, u64)>> {
-        let mut oldest = None;
-        if self.is_typed && capabilities.contains(&self.typed_capability()) {
-            // The keys of the next kind have no string, and must stay outside the range.
-            let [start, end] = [String::new(), char::MAX.into()].map(|it| ((WAITING, it), 0_u64));
+    ) -> Result<Option<WaitingJob>> {
+        let mut oldest: Option<((u8, String), u64)> = None;
+        if !self.is_typed {
+            for capability in capabilities {
+                let first = self.waiting().prefix(cx, &(WAITING, capability.clone())).next();
+                let Some(((prefix, id), ())) = first.transpose()? else { continue };
+                if oldest.as_ref().is_none_or(|(_, oldest_id)| id <= *oldest_id) {
+                    oldest = Some((prefix, id));
+                }
+            }
+        } else if capabilities.contains(&self.typed_capability()) {
+            // Search all capabilities. The range must end before the next kind of record, whose keys
+            // have no string.
+            let start = ((WAITING, String::new()), 0_u64);
+            let end = ((WAITING, String::from(char::MAX)), 0_u64);
             oldest = self.waiting().keys(cx, start..end).next().transpose()?;
         }
-        for capability in capabilities.iter().filter(|_| !self.is_typed) {
-            let waiting = self.waiting().prefix(cx, &(WAITING, capability.clone())).next();
-            if let Some((key, ())) = waiting.transpose()? {
-                oldest = oldest.filter(|(_, id)| *id < key.1).or(Some(key));
-            }
-        }
-        Ok(oldest.map(|key| (self.name.key(&key), key.1)))
+        let Some(key @ (_, id)) = &oldest else { return Ok(None) };
+        Ok(Some(WaitingJob { id: *id, index_key: self.name.key(key) }))
     }
 
     /// Returns the free worker with the fewest jobs, other than the one that has the job.
@@ -279,9 +330,13 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
     ) -> Result<Option<SessionId>> {
         let capability =
             if self.is_typed { self.typed_capability() } else { job.capability.clone() };
-        let free = self.free().prefix(cx, &(FREE, capability));
-        let mut sessions = free.map(|entry| entry.map(|((_, _, session), ())| session));
-        sessions.find(|next| !matches!(next, Ok(next) if job.worker == Some(*next))).transpose()
+        for entry in self.free().prefix(cx, &(FREE, capability)) {
+            let ((_, _, session), ()) = entry?;
+            if job.worker != Some(session) {
+                return Ok(Some(session));
+            }
+        }
+        Ok(None)
     }
 
     pub(super) fn worker(
@@ -296,6 +351,7 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         self.workers().contains(cx, &(WORKER, session))
     }
 
+    /// Adds, changes or removes a worker, with its [`FREE`] records.
     pub(super) fn replace_worker<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -326,8 +382,8 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
         }
     }
 
-    /// Returns the stored key of a job in the list of the waiting or of the failed ones.
-    fn list_key(&self, job: &Job<J>) -> Option<Vec<u8>> {
+    /// Returns the key of the job's [`WAITING`] or [`FAILED`] record, if its state has one.
+    fn index_key(&self, job: &Job<J>) -> Option<Vec<u8>> {
         match job.state {
             JobState::Waiting => Some(self.name.key(&((WAITING, job.capability.clone()), job.id))),
             JobState::Failed => Some(self.name.key(&(FAILED, job.id))),
@@ -336,6 +392,7 @@ impl<J: Serialize + DeserializeOwned> JobRecords<J> {
     }
 }
 
+/// Returns the range of the records of one kind whose id is greater than `id`.
 pub(super) fn ids_after(kind: u8, id: u64) -> impl RangeBounds<(u8, u64)> {
     (Bound::Excluded((kind, id)), Bound::Included((kind, u64::MAX)))
 }

@@ -1,7 +1,17 @@
-//! Gives jobs to workers, and takes them back (docs/build/jobs.md, "Assignment").
+//! Gives jobs to workers, and takes them back (docs/build/jobs.md, "Assignment"). A worker is a client
+//! session that runs jobs outside the cluster.
 //!
-//! A worker that confirms its jobs gets each one as an *offer*. The attempt counts only from the confirmation on, so
-//! a dead worker uses up no attempts.
+//! A job is in one of four states, and has at most one timer:
+//!
+//! - `Waiting` until a worker has a free slot.
+//! - `Running` at a worker. The timer is its *lease*. If the worker reports success, the job is
+//!   deleted. If the lease expires or the session ends, the job is assigned again at once.
+//! - `Pausing` after the worker has reported a failure. The timer is the backoff, after which the job
+//!   is assigned again.
+//! - `Failed` once no attempt is left. The module is told, and the job stays for inspection.
+//!
+//! A worker that *confirms* its jobs first gets each one as an *offer*, with a short timer. The attempt
+//! counts only from the confirmation on, so a dead worker uses up no attempts.
 
 use std::time::Duration;
 
@@ -17,7 +27,7 @@ use crate::module::{Module, Timer};
 use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::budget::Budget;
 use crate::store::cursor::Bounds;
-use crate::store::job_records::{JOB, JobRecords, Worker, ids_after};
+use crate::store::job_records::{JOB, JobRecords, Removal, Worker, ids_after};
 use crate::store::{FailedJob, Job, JobState, Timers};
 use crate::work::{ERROR_BYTES_MAX, SLOTS_CAPABILITY, SLOTS_MAX};
 
@@ -25,8 +35,8 @@ use crate::work::{ERROR_BYTES_MAX, SLOTS_CAPABILITY, SLOTS_MAX};
 const MOVED_AT_ONCE: Budget = Budget::new(64 << 10);
 /// Prefix of the timer that gives a worker more jobs. The collection and the session follow.
 const ASSIGN_TIMER: &[u8] = b"\0assign\0";
-/// Flag in the id of a timer: it restarts the leases and pauses of the jobs after that id. No job has such
-/// an id, so older releases ignore the timer.
+/// A timer whose id has this flag restarts the timers of all jobs after that id. No job has such an
+/// id, so older releases ignore the timer.
 const RESTART: u64 = 1 << 63;
 /// Limits of one such timer.
 const RESTARTED_JOBS: u32 = 500;
@@ -35,12 +45,19 @@ const RESTARTED_BYTES: usize = 256 << 10;
 pub(super) const CAPABILITY_BYTES_MAX: usize = 256;
 /// Maximum number of failed jobs that are kept. The oldest ones are deleted first.
 const FAILED_MAX: u64 = 10_000;
-/// Maximum pause before a failed job is tried again, in seconds.
-const PAUSE_SECONDS_MAX: u64 = 60;
+/// Maximum backoff before a failed job is tried again, in seconds.
+const BACKOFF_SECONDS_MAX: u64 = 60;
 /// Time in which a worker must confirm an offer.
 const OFFER_TIME: Duration = Duration::from_secs(5);
 
-/// A collection of jobs, which decides the form of its requests.
+/// When a job is tried again, after an attempt has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Retry {
+    AtOnce,
+    AfterBackoff,
+}
+
+/// Sends a job to its worker. `Jobs` and `TypedJobs` use different formats.
 pub(super) trait Delivery<J, M: Module> {
     fn send(&self, cx: &mut Context<'_, M>, worker: &Worker, job: Job<J>) -> Result<()>;
 }
@@ -53,11 +70,14 @@ pub(super) struct JobScheduler<'s, 'a, J, M: Module, D> {
 }
 
 impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
-    /// Starts the lease of a running job, or the pause after a failed attempt.
+    /// Starts the lease of a running job, or the backoff after a failed attempt.
     pub(super) fn start_timer<P>(&mut self, job: &Job<P>) {
         let seconds = match job.state {
             JobState::Running => job.lease_seconds.into(),
-            JobState::Pausing => PAUSE_SECONDS_MAX.min(1 << job.attempt.saturating_sub(1).min(16)),
+            JobState::Pausing => {
+                let doublings = job.attempt.saturating_sub(1).min(16);
+                BACKOFF_SECONDS_MAX.min(1 << doublings)
+            }
             JobState::Waiting | JobState::Failed => return,
         };
         self.set_timer(job.id, Duration::from_secs(seconds));
@@ -68,7 +88,7 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
         self.timers().replace(self.cx, &id, due, b"");
     }
 
-    /// Timers for leases and pauses.
+    /// The timers for leases, offers and backoffs. Their key is the id of the job.
     pub(super) fn timers(&self) -> Timers<u64> {
         Timers::declared(self.records.declaration)
     }
@@ -77,8 +97,8 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
         [ASSIGN_TIMER, &self.records.name.prefix()].concat()
     }
 
-    /// A version of the module without this collection may have got the timers, and the jobs would then never
-    /// continue.
+    /// Restarts all timers after a deployment. They may have fired in a version of the module without
+    /// this collection, and their jobs would then be stuck.
     pub(super) fn activate(&mut self) -> Result<()> {
         let totals = self.records.totals(self.cx)?;
         if totals.running + totals.pausing > 0 {
@@ -87,7 +107,7 @@ impl<J, M: Module, D> JobScheduler<'_, '_, J, M, D> {
         Ok(())
     }
 
-    /// Sets the timers of the next jobs after the id `after` again.
+    /// Restarts the timers of a batch of jobs after the id `after`, and sets a timer for the next batch.
     fn restart_timers(&mut self, after: u64) -> Result<()> {
         let name = self.records.name;
         let bounds = Bounds::of(name, &ids_after(JOB, after));
@@ -121,7 +141,7 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     pub(super) fn confirm(&mut self, session: SessionId, job: &Job<J>) -> Result<()> {
         self.update_worker(session, |this, worker| {
             if !worker.take_offer(job.id) {
-                let text = format!("job {} has begun already", job.id);
+                let text = format!("job {} has already begun", job.id);
                 return Err(Error::reserved(Error::NOT_ASSIGNED, text));
             }
             this.start_timer(job);
@@ -140,35 +160,39 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     /// Ends an attempt that the worker `session` has reported as failed.
     pub(super) fn fail(&mut self, session: SessionId, job: Job<J>, error: &str) -> Result<()> {
         let id = job.id;
-        let failed = self.end_attempt(job, error, true)?;
+        let failed = self.end_attempt(job, error, Retry::AfterBackoff)?;
         self.release(session, id)?;
         self.report(failed)
     }
 
-    /// Takes a job from the worker `session`, and lets a timer end the attempt. The cluster repeats a timer that
-    /// fails.
+    /// Takes a job from the worker `session`, and leaves the call of the module to a timer. If that call
+    /// fails, the cluster repeats the timer.
     pub(super) fn postpone(
         &mut self,
         session: SessionId,
         mut job: Job<J>,
         error: &str,
     ) -> Result<()> {
-        job.error = Some(error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned());
+        job.error = Some(shortened(error));
         job.worker = None;
         self.records.save(self.cx, &mut job, JobState::Pausing)?;
         self.start_timer(&job);
         self.release(session, job.id)
     }
 
-    pub(super) fn delete(&mut self, job: &Job<J>, is_finished: bool) -> Result<()> {
-        self.records.delete(self.cx, job, is_finished)?;
+    pub(super) fn delete(&mut self, job: &Job<J>, removal: Removal) -> Result<()> {
+        self.records.delete(self.cx, job, removal)?;
         if matches!(job.state, JobState::Pausing | JobState::Running) {
             self.timers().cancel(self.cx, &job.id);
         }
-        job.worker.map_or(Ok(()), |session| self.release(session, job.id))
+        if let Some(session) = job.worker {
+            self.release(session, job.id)?;
+        }
+        Ok(())
     }
 
-    /// Adds a session as a worker. Returns false if it is one already, or has no capability.
+    /// Adds a session as a worker. Returns false if it already is one, or has no capability. `confirms`
+    /// is true if the worker wants its jobs as offers.
     pub(super) fn begin(
         &mut self,
         session: SessionId,
@@ -185,16 +209,21 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         if capabilities.is_empty() || self.records.has_worker(self.cx, session)? {
             return Ok(false);
         }
-        let (slots, since) = (slots.unwrap_or(1).min(SLOTS_MAX), self.cx.time());
-        let offers = if confirms { Some(Vec::new()) } else { None };
-        let mut worker =
-            Worker { session, capabilities, slots, jobs: Vec::new(), since, lost: 0, offers };
+        let mut worker = Worker {
+            session,
+            capabilities,
+            slots: slots.unwrap_or(1).min(SLOTS_MAX),
+            jobs: Vec::new(),
+            since: self.cx.time(),
+            lost: 0,
+            offers: if confirms { Some(Vec::new()) } else { None },
+        };
         self.assign_waiting(&mut worker)?;
         self.records.replace_worker(self.cx, None, Some(&worker))?;
         Ok(true)
     }
 
-    /// Takes the jobs away from a session that has ended. Returns false if it has more.
+    /// Takes the jobs away from a session that has ended. Returns false if some are left for a later call.
     pub(super) fn end(&mut self, session: SessionId, reason: SessionEnd) -> Result<bool> {
         let Some(mut worker) = self.records.worker(self.cx, session)? else { return Ok(true) };
         self.records.replace_worker(self.cx, Some(&worker), None)?;
@@ -208,8 +237,11 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
                 self.records.replace_worker(self.cx, None, Some(&worker))?;
                 return Ok(false);
             }
-            let job = self.records.load(self.cx, worker.jobs.remove(0), &mut budget)?;
-            let Some(mut job) = job.filter(|job| job.worker == Some(session)) else { continue };
+            let id = worker.jobs.remove(0);
+            let Some(mut job) = self.records.load(self.cx, id, &mut budget)? else { continue };
+            if job.worker != Some(session) {
+                continue;
+            }
             if worker.take_offer(job.id) {
                 self.withdraw(job)?;
                 continue;
@@ -218,13 +250,14 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
                 // The worker gave the job back on purpose, so this attempt does not count.
                 job.attempts_left = job.attempts_left.saturating_add(1);
             }
-            let failed = self.end_attempt(job, "the session of the worker has ended", false)?;
+            let failed =
+                self.end_attempt(job, "the session of the worker has ended", Retry::AtOnce)?;
             self.report(failed)?;
         }
         Ok(true)
     }
 
-    /// Handles the end of a lease or a pause, or continues the work of an earlier operation. Returns false if the
+    /// Handles the end of a lease or a backoff, or continues the work of an earlier operation. Returns false if the
     /// timer belongs to another collection.
     pub(super) fn timer(&mut self, timer: &Timer<'_>) -> Result<bool> {
         let session = timer.key.strip_prefix(&*self.assign_timer_prefix());
@@ -277,15 +310,16 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
     fn assign_waiting(&mut self, worker: &mut Worker) -> Result<()> {
         let mut budget = MOVED_AT_ONCE;
         while worker.is_free()
-            && let Some((key, id)) = self.records.oldest_waiting(self.cx, &worker.capabilities)?
+            && let Some(waiting) = self.records.oldest_waiting(self.cx, &worker.capabilities)?
         {
             if budget.is_spent() {
-                let (prefix, now) = (self.assign_timer_prefix(), self.cx.time());
-                self.cx.set_timer([&*prefix, &worker.session.to_bytes()].concat(), now, b"");
+                let key = [&*self.assign_timer_prefix(), &worker.session.to_bytes()].concat();
+                let now = self.cx.time();
+                self.cx.set_timer(key, now, b"");
                 break;
             }
-            self.cx.store_mut().delete(&key)?;
-            if let Some(job) = self.records.load(self.cx, id, &mut budget)? {
+            self.cx.store_mut().delete(&waiting.index_key)?;
+            if let Some(job) = self.records.load(self.cx, waiting.id, &mut budget)? {
                 self.assign(worker, job)?;
             }
         }
@@ -326,31 +360,36 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         if was_offer {
             return self.withdraw(job);
         }
-        let failed = self.end_attempt(job, "the worker did not report in time", false)?;
+        let failed = self.end_attempt(job, "the worker did not report in time", Retry::AtOnce)?;
         self.update_worker(session, Self::assign_waiting)?;
         self.report(failed)
     }
 
-    /// Handles an attempt that came to nothing. Without a pause, the job is tried again at once.
-    /// [`Self::report`] must get the result.
+    /// Counts a failed attempt, and schedules the next one. Returns the job if no attempt is left. The
+    /// caller must pass the result to [`Self::report`].
     fn end_attempt(
         &mut self,
         mut job: Job<J>,
         error: &str,
-        pauses: bool,
+        retry: Retry,
     ) -> Result<Option<FailedJob>> {
         self.timers().cancel(self.cx, &job.id);
-        job.error = Some(error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned());
+        job.error = Some(shortened(error));
         job.attempts_left = job.attempts_left.saturating_sub(1);
-        let has_failed = job.attempts_left == 0;
-        if !has_failed && !pauses {
-            return self.assign_or_wait(job).map(|()| None);
+        if job.attempts_left == 0 {
+            job.worker = None;
+            self.records.save(self.cx, &mut job, JobState::Failed)?;
+            return Ok(Some(FailedJob { collection: self.records.name.0, id: job.id }));
         }
-        job.worker = None;
-        let state = if has_failed { JobState::Failed } else { JobState::Pausing };
-        self.records.save(self.cx, &mut job, state)?;
-        self.start_timer(&job);
-        Ok(has_failed.then_some(FailedJob { collection: self.records.name.0, id: job.id }))
+        match retry {
+            Retry::AtOnce => self.assign_or_wait(job)?,
+            Retry::AfterBackoff => {
+                job.worker = None;
+                self.records.save(self.cx, &mut job, JobState::Pausing)?;
+                self.start_timer(&job);
+            }
+        }
+        Ok(None)
     }
 
     /// Calls the module for a failed job. The module may use this collection, so all workers must be
@@ -372,4 +411,8 @@ impl<J: Serialize + DeserializeOwned, M: Module, D: Delivery<J, M>> JobScheduler
         change(self, &mut new)?;
         self.records.replace_worker(self.cx, Some(&old), Some(&new))
     }
+}
+
+fn shortened(error: &str) -> String {
+    error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned()
 }

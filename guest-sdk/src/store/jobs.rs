@@ -1,4 +1,5 @@
-//! Jobs that clients do for a module.
+//! [`Jobs`]: a queue of work that clients do for a module. This is the author's API. The rules are in
+//! `job_scheduler.rs`, and the stored form is in `job_records.rs`.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -13,7 +14,7 @@ use crate::store::Map;
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
 use crate::store::declaration::Declaration;
-use crate::store::job_records::{FAILED, JOB, JobRecords, Worker, ids_after};
+use crate::store::job_records::{FAILED, JOB, JobRecords, Removal, Worker, ids_after};
 use crate::store::job_scheduler::{CAPABILITY_BYTES_MAX, Delivery, JobScheduler};
 use crate::store::migration::each_entry;
 use crate::store::session_hooks::check_listed;
@@ -111,7 +112,7 @@ impl<J> Jobs<J> {
     /// is a compile-time error.
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        Self { records: JobRecords::new(Declaration::new(name), false) }
+        Self { records: JobRecords::plain(Declaration::new(name)) }
     }
 
     /// Returns the number of jobs in each state, and of finished ones.
@@ -241,11 +242,11 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         id: u64,
     ) -> Result<Job<J>> {
         let job = self.assigned(cx, id)?;
-        atomically(cx, |cx| self.scheduler(cx).delete(&job, true))?;
+        atomically(cx, |cx| self.scheduler(cx).delete(&job, Removal::Finished))?;
         Ok(job)
     }
 
-    /// Tries a job again after a pause, because the calling session could not do it.
+    /// Tries a job again after a backoff, because the calling session could not do it.
     ///
     /// # Errors
     /// As [`Jobs::finish`]; the error of [`Module::job_failed`].
@@ -279,10 +280,9 @@ impl<J: Serialize + DeserializeOwned> Jobs<J> {
         cx: &mut Context<'_, M>,
         id: u64,
     ) -> Result<Option<Job<J>>> {
-        let job = self.get(cx, id)?;
-        job.iter()
-            .try_for_each(|job| atomically(cx, |cx| self.scheduler(cx).delete(job, false)))?;
-        Ok(job)
+        let Some(job) = self.get(cx, id)? else { return Ok(None) };
+        atomically(cx, |cx| self.scheduler(cx).delete(&job, Removal::Cancelled))?;
+        Ok(Some(job))
     }
 
     /// Returns a job of the calling session.
@@ -334,7 +334,8 @@ where
         session: SessionId,
         capabilities: &Capabilities,
     ) -> Result<bool> {
-        self.scheduler(cx).begin(session, capabilities, false)
+        let confirms = false;
+        self.scheduler(cx).begin(session, capabilities, confirms)
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) -> Result<bool> {

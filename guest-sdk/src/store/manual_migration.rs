@@ -214,7 +214,8 @@ fn move_entries<M: Module>(
     }
     require_one_version(cx, old)?;
     let entries = Bounds::all(old).first(cx.store(), limit, BATCH_BYTES_MAX)?;
-    let (count, mut writes) = (entries.len() as u32, Writes::default());
+    let count = entries.len() as u32;
+    let mut writes = Writes::default();
     for (stored, value) in entries {
         writes.put(moved_key(cx, &stored, old, new)?, value)?;
         writes.delete(stored)?;

@@ -64,7 +64,7 @@ use crate::store::{Collection, EncodeKey, HasPrefix, Key, Name, handle};
 /// ```
 pub struct Map<K, V, C = Json> {
     pub(super) declaration: Declaration,
-    /// Only the map of a table has other versions than the first.
+    /// Only the map inside a table has row versions above 1.
     pub(super) versions: RowVersions,
     types: PhantomData<(K, V, C)>,
 }
@@ -160,7 +160,8 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
     {
         let mut value = self.get(cx, key)?.ok_or_else(|| self.name().no_row())?;
         change(&mut value);
-        self.insert(cx, key, &value).map(|()| value)
+        self.insert(cx, key, &value)?;
+        Ok(value)
     }
 
     /// Removes `key` and its value, if it exists.
@@ -306,16 +307,11 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         };
         let end = super::cursor::past(self.name().prefix());
         let limit = limit.clamp(1, SCAN_KEYS_MAX);
-        let entries = match first < end {
-            true => cx.store_for(&self.declaration).scan(
-                &first,
-                &end,
-                Order::Ascending,
-                limit,
-                STEP_BYTES,
-            )?,
-            false => Vec::new(),
-        };
+        if first >= end {
+            return Ok(MigrationProgress::Done);
+        }
+        let store = cx.store_for(&self.declaration);
+        let entries = store.scan(&first, &end, Order::Ascending, limit, STEP_BYTES)?;
         let last = entries.last().map(|(key, _)| key.clone());
         for (key, value) in entries {
             each(cx, self.name().decode_key(&key)?, self.name().decode_value::<V, C>(&value)?)?;

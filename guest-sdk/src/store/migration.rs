@@ -1,8 +1,11 @@
-//! Converts all values of a map or table with one call, in as many steps of the migration as it takes.
+//! *Conversions*: calls such as [`Map::migrate`], which change a whole collection in a migration,
+//! however large it is.
 //!
-//! A closure cannot outlive its operation. So a conversion that has used up its budget leaves the
-//! module's function with an error, and the next step calls the function again. The cursor has the
-//! finished conversions, which are then skipped, and the position in the current one.
+//! A migration runs in steps, each of which is a log entry with limited fuel. The author's closure
+//! cannot outlive its step. So a conversion that has used up its budget *pauses*: it returns an error,
+//! which unwinds the author's function, and the next step calls that function again from the start.
+//! The cursor between the steps lists the finished conversions, which are then skipped, and has the
+//! position in the current one.
 
 use crate::codec::Codec;
 use crate::context::{Context, ReadContext};
@@ -23,11 +26,52 @@ const CURSOR_PREFIX: &[u8] = b"\0conversion\0";
 /// The response of a migration that leaves the data as it is.
 const UNCHANGED: &[u8] = b"unchanged";
 
-/// [`Conversions::finished`] and [`Conversions::position`], and the number and cursor of the module's step.
-type SavedCursor = ((Vec<u8>, Position), u32, Vec<u8>);
+/// The state that one step passes to the next, if the migration has conversions.
+struct SavedCursor {
+    /// See [`Conversions::finished`].
+    finished: Vec<u8>,
+    position: Position,
+    /// The number and the cursor of the step, as the author's function sees them.
+    step_number: u32,
+    step_cursor: Vec<u8>,
+}
 
-/// Progress of a conversion: true once only the repair of the indexes is left, and the next stored key.
-type Position = (bool, Vec<u8>);
+impl SavedCursor {
+    /// Returns `None` if `cursor` is the author's own.
+    fn decode(cursor: &[u8]) -> Option<Self> {
+        let rest = &mut cursor.strip_prefix(CURSOR_PREFIX)?;
+        let finished = Key::decode(rest)?;
+        let is_converted = Key::decode(rest)?;
+        let next_key = Key::decode(rest)?;
+        let step_number = Key::decode(rest)?;
+        let step_cursor = Key::decode(rest)?;
+        Some(Self {
+            finished,
+            position: Position { is_converted, next_key },
+            step_number,
+            step_cursor,
+        })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut cursor = CURSOR_PREFIX.to_vec();
+        self.finished.encode(&mut cursor);
+        self.position.is_converted.encode(&mut cursor);
+        self.position.next_key.encode(&mut cursor);
+        self.step_number.encode(&mut cursor);
+        self.step_cursor.encode(&mut cursor);
+        cursor
+    }
+}
+
+/// The progress of one conversion.
+#[derive(Debug, Default)]
+struct Position {
+    /// True once all values are converted, and only the repair of the indexes is left.
+    is_converted: bool,
+    /// The stored key at which to continue. Empty at the start.
+    next_key: Vec<u8>,
+}
 
 /// The conversions of a migration, during one step.
 #[derive(Debug)]
@@ -37,7 +81,7 @@ pub(crate) struct Conversions {
     finished: Vec<u8>,
     /// Position in the first unfinished conversion.
     position: Position,
-    /// Names of the calls in this step.
+    /// The collections for which this step has called a conversion so far.
     called: Vec<&'static str>,
     budget: Budget,
     stop: Option<Stop>,
@@ -114,8 +158,9 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
         C: Codec<W>,
     {
         let name = self.name();
-        run(cx, name, |cx, (is_converted, mut from), budget| {
-            if !is_converted {
+        run(cx, name, |cx, position, budget| {
+            let mut from = position.next_key;
+            if !position.is_converted {
                 require_one_version(cx, name)?;
                 let next = visit(cx, name, &from, budget, |cx, stored, value, budget| {
                     let old = decode_any_version::<W, C>(name, value)?;
@@ -124,13 +169,14 @@ impl<K: Key, V, C: Codec<V>> Map<K, V, C> {
                     budget.spend(new.len());
                     cx.store_mut().put(stored, &new)
                 })?;
-                if let Some(next) = next {
-                    return Ok(Some((false, next)));
+                if let Some(next_key) = next {
+                    return Ok(Some(Position { is_converted: false, next_key }));
                 }
                 TableRecord::delete(cx, name)?;
                 from.clear();
             }
-            Ok(repair(cx, &from, budget)?.map(|next| (true, next)))
+            let next = repair(cx, &from, budget)?;
+            Ok(next.map(|next_key| Position { is_converted: true, next_key }))
         })
     }
 }
@@ -145,9 +191,10 @@ pub(super) fn require_one_version(cx: &ReadContext<'_>, name: Name) -> Result<()
 
 /// Decodes a value, which may begin with the version of its row.
 fn decode_any_version<W, C: Codec<W>>(name: Name, stored: &[u8]) -> Result<W> {
-    name.decode_value::<W, C>(stored).or_else(|error| match split_version(stored) {
-        (1, _) => Err(error),
-        (_, json) => name.decode_value::<W, C>(json),
+    // With a codec other than JSON, a plain value may look as if it had a version. So try that first.
+    name.decode_value::<W, C>(stored).or_else(|error| {
+        let row = split_version(stored);
+        if row.version == 1 { Err(error) } else { name.decode_value::<W, C>(row.json) }
     })
 }
 
@@ -165,7 +212,8 @@ impl<M: Module> Context<'_, M> {
         if old == new {
             return Ok(());
         }
-        let (old, new) = (Name::new(old), Name::new(new));
+        let old = Name::new(old);
+        let new = Name::new(new);
         require_one_version(self, old)?;
         each_entry(self, old, |cx, stored, value, _| {
             let moved = moved_key(cx, stored, old, new)?;
@@ -195,9 +243,9 @@ pub(super) fn moved_key(
 ) -> Result<Vec<u8>> {
     let moved = [&new.prefix(), &stored[old.0.len() + 1..]].concat();
     if cx.store().get(&moved)?.is_some() {
-        let (old, new) = (old.0, new.0);
         return Err(misuse(format!(
-            "{old} would overwrite data of {new}: first rename or delete that collection"
+            "{} would overwrite data of {}: first rename or delete that collection",
+            old.0, new.0
         )));
     }
     Ok(moved)
@@ -210,16 +258,17 @@ pub(super) fn each_entry<M: Module>(
     name: Name,
     each: impl FnMut(&mut Context<'_, M>, &[u8], &[u8], &mut Budget) -> Result<()>,
 ) -> Result<()> {
-    run(cx, name, |cx, (_, from), budget| {
-        if let Some(next) = visit(cx, name, &from, budget, each)? {
-            return Ok(Some((false, next)));
+    run(cx, name, |cx, position, budget| {
+        if let Some(next_key) = visit(cx, name, &position.next_key, budget, each)? {
+            return Ok(Some(Position { is_converted: false, next_key }));
         }
         TableRecord::delete(cx, name)?;
         Ok(None)
     })
 }
 
-/// Continues the conversion of a collection, unless an earlier step has finished it.
+/// Continues the conversion of a collection, unless an earlier step has finished it. `work` returns
+/// the position at which to continue, or `None` when it is done.
 fn run<M: Module>(
     cx: &mut Context<'_, M>,
     name: Name,
@@ -228,10 +277,12 @@ fn run<M: Module>(
     let Some(mut state) = cx.conversions.take() else {
         return Err(misuse(format!("{} can be converted only in a migration", name.0)));
     };
+    // The n-th call for a collection is finished if its name is in the list n times.
     let earlier_calls = state.called.iter().filter(|called| **called == name.0).count();
     state.called.push(name.0);
-    let finished = state.finished.split(|byte| *byte == 0);
-    let is_finished = finished.filter(|other| *other == name.0.as_bytes()).count() > earlier_calls;
+    let finished_names = state.finished.split(|byte| *byte == 0);
+    let finished_calls = finished_names.filter(|other| *other == name.0.as_bytes()).count();
+    let is_finished = finished_calls > earlier_calls;
     if !is_finished && state.stop.is_none() {
         let worked = if cx.has_written {
             // Each step would repeat the earlier change. Small data fails too, so that tests show this.
@@ -242,7 +293,10 @@ fn run<M: Module>(
         cx.has_written = false;
         match worked {
             Ok(None) => state.finished.extend(name.prefix()),
-            Ok(Some(position)) => (state.position, state.stop) = (position, Some(Stop::Paused)),
+            Ok(Some(position)) => {
+                state.position = position;
+                state.stop = Some(Stop::Paused);
+            }
             Err(error) => state.stop = Some(Stop::Failed(error)),
         }
     }
@@ -289,28 +343,44 @@ fn migration_step<M: Module>(
     step: MigrationStep<'_>,
     migrate: impl FnOnce(&mut Context<'_, M>, MigrationStep<'_>) -> Result<MigrationProgress>,
 ) -> Result<MigrationProgress> {
-    let saved = step.cursor.strip_prefix(CURSOR_PREFIX);
-    let ((finished, position), number, cursor) = saved
-        .and_then(|mut saved| SavedCursor::decode(&mut saved))
-        .unwrap_or_else(|| (Default::default(), step.number, step.cursor.to_vec()));
-    let (called, budget) = (Vec::new(), Budget::STEP);
-    cx.conversions = Some(Conversions { finished, position, called, budget, stop: None });
-    let result = migrate(cx, MigrationStep { number, cursor: &cursor, ..step });
+    let saved = SavedCursor::decode(step.cursor).unwrap_or_else(|| SavedCursor {
+        finished: Vec::new(),
+        position: Position::default(),
+        step_number: step.number,
+        step_cursor: step.cursor.to_vec(),
+    });
+    let SavedCursor { finished, position, mut step_number, mut step_cursor } = saved;
+    cx.conversions = Some(Conversions {
+        finished,
+        position,
+        called: Vec::new(),
+        budget: Budget::STEP,
+        stop: None,
+    });
+    let result = migrate(cx, MigrationStep { number: step_number, cursor: &step_cursor, ..step });
     let state = cx.conversions.take().expect("a conversion puts the state back");
-    let (number, cursor) = match (state.stop, result) {
+
+    match (state.stop, result) {
         (Some(Stop::Failed(error)), _) => return Err(error),
-        (Some(Stop::Paused), Err(_)) if !cx.has_written => (number, cursor),
+        // A conversion has paused, so the author's function gets the same step again.
+        (Some(Stop::Paused), Err(_)) if !cx.has_written => {}
         (Some(Stop::Paused), _) => {
             return Err(misuse("the migration must return the error of a conversion, with `?`"));
         }
+        // The author's function has steps of its own, which must skip the finished conversions.
         (None, Ok(MigrationProgress::More(next))) if !state.finished.is_empty() => {
-            (number + 1, next)
+            step_number += 1;
+            step_cursor = next;
         }
         (None, result) => return result,
+    }
+    let saved = SavedCursor {
+        finished: state.finished,
+        position: state.position,
+        step_number,
+        step_cursor,
     };
-    let mut saved = CURSOR_PREFIX.to_vec();
-    ((state.finished, state.position), number, cursor).encode(&mut saved);
-    Ok(MigrationProgress::More(saved))
+    Ok(MigrationProgress::More(saved.encode()))
 }
 
 fn misuse(message: impl Into<String>) -> Error {

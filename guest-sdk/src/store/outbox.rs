@@ -1,4 +1,5 @@
-//! Messages to another service or partition.
+//! [`Outbox`]: the author's handle for sending messages to another service or partition. The bodies
+//! of the waiting messages are its entries. `messages/pairs.rs` keeps the queues.
 
 use std::marker::PhantomData;
 
@@ -16,7 +17,7 @@ use crate::store::{Collection, handle};
 /// Maximum length of a message in JSON, in bytes.
 const MESSAGE_BYTES_MAX: usize = 128 << 10;
 
-/// The receiving partition of a waiting message, and its slot there.
+/// The key of a stored body: the receiving partition, and the slot in the queue for that partition.
 type Slot = (u8, u64);
 
 /// Sends messages of the type `T` to a service. It needs [`#[module]`](macro@crate::module), and a function with
@@ -49,8 +50,9 @@ type Slot = (u8, u64);
 /// ```
 pub struct Outbox<T> {
     declaration: Declaration,
-    /// The length of the name of the service.
+    /// The position of the slash in the name, `SERVICE/MESSAGE`.
     slash: usize,
+    /// The field path of the partition key.
     key: Option<&'static str>,
     capacity: u64,
     message: PhantomData<fn() -> T>,
@@ -65,7 +67,8 @@ impl<T> Outbox<T> {
     /// compile-time error.
     #[track_caller]
     pub const fn new(name: &'static str) -> Self {
-        let (bytes, mut slash) = (name.as_bytes(), 0);
+        let bytes = name.as_bytes();
+        let mut slash = 0;
         while slash < bytes.len() && bytes[slash] != b'/' {
             slash += 1;
         }
@@ -111,20 +114,29 @@ impl<T: Payload> Outbox<T> {
     pub fn send<M: Module>(&self, cx: &mut Context<'_, M>, message: &T) -> Result<()> {
         const { assert!(M::__MESSAGING.is_some(), "an `Outbox` needs a function with `#[refused]`") };
         let name = self.declaration.name.0;
-        let outboxes = M::__MESSAGING.map_or(&[][..], |module| module.outboxes);
-        let is_listed = outboxes.iter().any(|it| it.message.name == name);
-        assert!(is_listed, "the outbox {name:?} needs a function with #[refused]");
+        let has_handler = M::__MESSAGING.is_some_and(|messaging| {
+            messaging.outboxes.iter().any(|handler| handler.message.name == name)
+        });
+        assert!(has_handler, "the outbox {name:?} needs a function with #[refused]");
+        // This panics if the module must list the outbox, and does not.
         cx.store_for(&self.declaration);
+
         let (body, _) = self.declaration.name.encode_value::<T, Json>(message)?;
         if body.len() > MESSAGE_BYTES_MAX {
             let text =
                 format!("a message of {} bytes, at most {MESSAGE_BYTES_MAX} are sent", body.len());
             return Err(Error::reserved(Error::VALUE_TOO_LARGE, text));
         }
-        let key = self.key.map(|path| key_in(&String::from_utf8_lossy(&body), path)).transpose();
-        let key = key.map_err(|error| self.declaration.name.unstorable(error))?;
-        let to = (&name[..self.slash], &name[self.slash + 1..]);
-        pairs::send(cx, to, key.as_deref(), &body, self.capacity)
+        let key = self.key_of(&body).map_err(|error| self.declaration.name.unstorable(error))?;
+        let service = &name[..self.slash];
+        let message_name = &name[self.slash + 1..];
+        pairs::send(cx, service, message_name, key.as_deref(), &body, self.capacity)
+    }
+
+    /// Returns the partition key of an encoded message, if this outbox has keys.
+    fn key_of(&self, body: &[u8]) -> Result<Option<String>> {
+        let Some(path) = self.key else { return Ok(None) };
+        key_in(&String::from_utf8_lossy(body), path).map(Some)
     }
 
     #[doc(hidden)]

@@ -1,4 +1,8 @@
 //! Pages of a range, for lists that are too long for one answer.
+//!
+//! The *cursor* of a page, [`Page::next`], is the encoded key of its last item in hexadecimal. A client
+//! passes it back as `after` to get the next page. A live query also passes it as `until`, to fix the
+//! end of a page while entries come and go.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -35,7 +39,10 @@ impl<T> Page<T> {
     }
 
     /// Reads a page of the collection `name`. `decode` returns the item for a stored key and value, and
-    /// its size in bytes. The cursor contains a key, so it is always that of the last item on the page.
+    /// its size in bytes.
+    ///
+    /// A cursor reveals a key. So it is always that of the last item on the page, never that of an entry
+    /// that the filter has skipped.
     pub(super) fn read(
         mut entries: Cursor<'_>,
         name: Name,
@@ -45,7 +52,8 @@ impl<T> Page<T> {
         mut filter: Filter<'_, T>,
         decode: impl Fn(&[u8], &[u8]) -> Result<(T, usize)>,
     ) -> Result<Self> {
-        let [after, until] = [after, until].map(|cursor| cursor.filter(|it| !it.is_empty()));
+        let after = after.filter(|cursor| !cursor.is_empty());
+        let until = until.filter(|cursor| !cursor.is_empty());
         let malformed =
             || Error::malformed_payload("cursor", &Malformed::new("expected `next` of a page"));
         if let Some(after) = after {
@@ -54,15 +62,21 @@ impl<T> Page<T> {
         let mut limit = limit.clamp(1, SCAN_KEYS_MAX);
         if let Some(until) = until {
             entries.end_with(stored_key(name, until).ok_or_else(malformed)?);
+            // A page with a fixed end may grow to twice its limit.
             limit = (2 * limit).min(SCAN_KEYS_MAX);
         }
-        let (mut items, mut bytes, mut keys) = (Vec::new(), 0, Vec::new());
-        let (mut skipped, mut skipped_bytes) = (0, 0);
+
+        let mut items = Vec::new();
+        let mut keys = Vec::new();
+        let mut bytes = 0;
+        let mut skipped = 0;
+        let mut skipped_bytes = 0;
         loop {
             let Some((key, value)) = entries.next()? else {
                 return Ok(Self { items, next: until.map(str::to_owned) });
             };
             let is_full = items.len() == limit as usize || bytes >= PAGE_BYTES;
+            // With a filter, a full page has a successor only if a further entry passes.
             if is_full && filter.is_none() {
                 break;
             }
@@ -87,10 +101,13 @@ impl<T> Page<T> {
                 break;
             }
         }
+
+        // Entries are left. A page with a fixed end has outgrown its limit, so it is split in half.
         if until.is_some() {
             items.truncate(items.len().div_ceil(2));
         }
-        let next = name.strip(&keys[items.len() - 1]).map(hex);
+        let last_key = &keys[items.len() - 1];
+        let next = name.strip(last_key).map(hex);
         Ok(Self { items, next })
     }
 }

@@ -55,7 +55,7 @@ impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
     /// entries from the caller, use [`Range::page_where`], and do not remove them from the page.
     ///
     /// # Errors
-    /// [`Error::MALFORMED_PAYLOAD`](crate::Error::MALFORMED_PAYLOAD) if `after` is no cursor; the errors
+    /// [`Error::MALFORMED_PAYLOAD`](crate::Error::MALFORMED_PAYLOAD) if `after` is not a cursor; the errors
     /// of the iterator.
     pub fn page(self, after: Option<&str>, limit: u32) -> Result<Page<(K, V)>> {
         self.read_page(after, limit, None, None)
@@ -118,7 +118,8 @@ impl<K: Key, V, C: Codec<V>> Range<'_, K, V, C> {
     ) -> Result<Page<(K, V)>> {
         let Self { cursor, name, versions, .. } = self;
         Page::read(cursor, name, after, limit, until, filter, |key, value| {
-            Ok(((name.decode_key(key)?, versions.decode::<V, C>(name, value)?), value.len()))
+            let entry = (name.decode_key(key)?, versions.decode::<V, C>(name, value)?);
+            Ok((entry, value.len()))
         })
     }
 }

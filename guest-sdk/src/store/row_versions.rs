@@ -51,7 +51,8 @@ use crate::store::{Name, check_value, stored_type};
 pub type Upgrade<Old, New> = AnyUpgrade<UpgradeFunctions<Old, New>>;
 
 /// An [`Upgrade`] between any two types.
-// The manifest is built from the first two fields at compile time, when no method of a trait can be called.
+// `version` and `has_back` are plain fields, because the manifest reads them at compile time, when no
+// method of a trait can be called.
 pub struct AnyUpgrade<F: ?Sized = dyn ConvertRow> {
     version: u32,
     has_back: bool,
@@ -65,14 +66,18 @@ pub struct UpgradeFunctions<Old, New> {
     back: Option<fn(New) -> Old>,
 }
 
-/// Converts the JSON of a row.
+/// The functions of an upgrade without their types. They work on the JSON of a row.
 pub trait ConvertRow: Sync + RefUnwindSafe {
+    /// Converts a row from the old type to the new one. `table` is for error messages.
     fn forward(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>>;
 
+    /// Converts a row from the new type to the old one.
     fn back(&self, table: &'static str, json: &[u8]) -> Result<Vec<u8>>;
 
+    /// Decodes a row with the old type, and encodes it again. This shows what that type would lose.
     fn rewrite_old(&self, json: &[u8]) -> Option<Vec<u8>>;
 
+    /// Describes the old type for the check before a deployment.
     fn describe_old_type(&self) -> String;
 }
 
@@ -97,9 +102,13 @@ impl<Old, New> Upgrade<Old, New> {
 }
 
 impl AnyUpgrade {
+    pub(crate) const fn has_back(&self) -> bool {
+        self.has_back
+    }
+
     /// Decodes a stored row with the old type, and encodes it again.
     pub(super) fn rewrite_old(&self, stored: &[u8]) -> Option<Vec<u8>> {
-        let (version, json) = split_version(stored);
+        let VersionedRow { version, json } = split_version(stored);
         Some(with_version(version, self.functions.rewrite_old(json)?))
     }
 }
@@ -138,12 +147,14 @@ where
     Json: Codec<A> + Codec<B>,
 {
     let converted = function(table.decode_value::<A, Json>(json)?);
-    Ok(table.encode_value::<B, Json>(&converted)?.0)
+    let (converted_json, _) = table.encode_value::<B, Json>(&converted)?;
+    Ok(converted_json)
 }
 
 /// The versions that the rows of a collection can have.
 #[derive(Debug, Clone, Copy)]
 pub struct RowVersions {
+    /// The version of the oldest rows that the module can read.
     oldest: u32,
     upgrades: &'static [&'static AnyUpgrade],
 }
@@ -180,12 +191,12 @@ impl RowVersions {
         }
     }
 
-    /// Returns whether the upgrade to `version` has a way back, if there is such an upgrade.
-    pub(crate) const fn has_back(self, version: u32) -> Option<bool> {
+    /// Returns the upgrade that leads to `version`, if there is one.
+    pub(crate) const fn upgrade_to(self, version: u32) -> Option<&'static AnyUpgrade> {
         let mut at = 0;
         while at < self.upgrades.len() {
             if self.upgrades[at].version == version {
-                return Some(self.upgrades[at].has_back);
+                return Some(self.upgrades[at]);
             }
             at += 1;
         }
@@ -194,7 +205,7 @@ impl RowVersions {
 
     /// Returns the first upgrade that a stored row needs.
     pub(super) fn next_upgrade(self, stored: &[u8]) -> Option<&'static AnyUpgrade> {
-        let (version, _) = split_version(stored);
+        let version = split_version(stored).version;
         self.upgrades.iter().copied().find(|upgrade| upgrade.version > version)
     }
 
@@ -214,10 +225,11 @@ impl RowVersions {
         if self.newest() == 1 {
             return Ok(stored.into());
         }
-        let (version, json) = self.split(table, stored)?;
+        let VersionedRow { version, json } = self.split(table, stored)?;
         let mut json = Cow::from(json);
         for upgrade in self.upgrades.iter().filter(|upgrade| upgrade.version > version) {
             json = upgrade.functions.forward(table.0, &json)?.into();
+            // The background work must be able to store the row later.
             check_value(&with_version(upgrade.version, json.to_vec()))?;
         }
         Ok(json)
@@ -231,11 +243,12 @@ impl RowVersions {
 
     /// Returns a row as the state version `target` stores it, or `None` if the row has no later version.
     pub(super) fn undone(self, table: Name, stored: &[u8], target: u32) -> Result<Option<Vec<u8>>> {
-        let (version, json) = self.split(table, stored)?;
+        let VersionedRow { version, json } = self.split(table, stored)?;
         if version <= target {
             return Ok(None);
         }
         let mut json = json.to_vec();
+        // In each iteration, `json` has the version to which this upgrade leads.
         for upgrade in self.upgrades.iter().rev().filter(|upgrade| upgrade.version <= version) {
             if upgrade.version <= target {
                 return Ok(Some(with_version(upgrade.version, json)));
@@ -245,7 +258,8 @@ impl RowVersions {
         Ok(Some(with_version(self.oldest, json)))
     }
 
-    /// Returns the fields that the versions add to the description of a collection.
+    /// Returns the JSON fields `version` and `upgrades` for the description of a collection, with a
+    /// leading comma. Returns nothing if all rows have version 1.
     pub(super) fn describe(self) -> String {
         if self.newest() == 1 {
             return String::new();
@@ -257,27 +271,36 @@ impl RowVersions {
         format!(r#","version":{},"upgrades":[{}]"#, self.newest(), upgrades.join(","))
     }
 
-    fn split(self, table: Name, stored: &[u8]) -> Result<(u32, &[u8])> {
-        let (version, json) = split_version(stored);
-        if version != self.oldest && self.has_back(version).is_none() {
+    /// As [`split_version`], but fails for a version that the table does not know.
+    fn split(self, table: Name, stored: &[u8]) -> Result<VersionedRow<'_>> {
+        let VersionedRow { version, json } = split_version(stored);
+        if version != self.oldest && self.upgrade_to(version).is_none() {
             let text = format!("a row has version {version}, which the table does not read");
             return Err(Error::malformed_state(table.0, &Malformed::new(text)));
         }
-        Ok((version, json))
+        Ok(VersionedRow { version, json })
     }
 }
 
+/// The two parts of a stored row.
+pub(super) struct VersionedRow<'a> {
+    pub(super) version: u32,
+    pub(super) json: &'a [u8],
+}
+
+/// Returns the stored form of a row.
 pub(super) fn with_version(version: u32, json: Vec<u8>) -> Vec<u8> {
     if version == 1 { json } else { [format!("v{version} ").as_bytes(), &json].concat() }
 }
 
-/// Returns the version of a stored row, and its JSON.
-pub(super) fn split_version(stored: &[u8]) -> (u32, &[u8]) {
-    let split = || {
-        let rest = stored.strip_prefix(b"v")?;
-        let space = rest.iter().position(|byte| *byte == b' ')?;
-        let version = str::from_utf8(&rest[..space]).ok()?.parse().ok()?;
-        Some((version, &rest[space + 1..]))
-    };
-    split().unwrap_or((1, stored))
+/// The reverse of [`with_version`].
+pub(super) fn split_version(stored: &[u8]) -> VersionedRow<'_> {
+    parse_version(stored).unwrap_or(VersionedRow { version: 1, json: stored })
+}
+
+fn parse_version(stored: &[u8]) -> Option<VersionedRow<'_>> {
+    let rest = stored.strip_prefix(b"v")?;
+    let space = rest.iter().position(|byte| *byte == b' ')?;
+    let version = str::from_utf8(&rest[..space]).ok()?.parse().ok()?;
+    Some(VersionedRow { version, json: &rest[space + 1..] })
 }

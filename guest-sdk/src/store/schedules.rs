@@ -1,4 +1,8 @@
-//! Functions that run at the times of a cron expression (docs/internals/module-abi.md, "Schedules").
+//! Runs a function with `#[schedule]` at the times of its cron expression
+//! (docs/internals/module-abi.md, "Schedules").
+//!
+//! A schedule stores no data. It sets a timer for its next time at each deployment, and whenever the
+//! timer fires. It is a [`Collection`] only to be told of these two events.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -9,6 +13,7 @@ use crate::store::declaration::Declaration;
 use crate::store::stored::Stored;
 use crate::store::{Collection, sealed};
 
+/// Prefix of the timers. The name of the function and the due minute follow.
 pub(super) const PREFIX: &str = "quorate:schedule ";
 const MINUTE_MICROS: u64 = 60_000_000;
 
@@ -21,20 +26,22 @@ pub struct Schedule<M: Module> {
     pub expression: &'static str,
     /// The times of the expression.
     pub cron: Cron,
-    /// Gets the planned time.
+    /// Calls the function with the planned time.
     pub run: fn(&mut Context<'_, M>, Timestamp) -> Result<()>,
 }
 
 impl<M: Module> Schedule<M> {
-    /// The key contains the time. So a deployment neither doubles the next run nor replaces an overdue one.
+    /// Returns the key of the timer. It contains the time, so that a deployment neither doubles the
+    /// next run nor replaces an overdue one.
     fn key(&self, due: Timestamp) -> String {
         format!("{PREFIX}{} {}", self.name, due.as_micros() / MINUTE_MICROS)
     }
 
     /// Returns the first time after the minute of `time`.
     fn next_after(&self, time: Timestamp) -> Timestamp {
-        let minute = self.cron.next_minute((time.as_micros() / MINUTE_MICROS).cast_signed());
-        Timestamp::from_micros(minute.cast_unsigned().saturating_mul(MINUTE_MICROS))
+        let minute = (time.as_micros() / MINUTE_MICROS).cast_signed();
+        let next_minute = self.cron.next_minute(minute).cast_unsigned();
+        Timestamp::from_micros(next_minute.saturating_mul(MINUTE_MICROS))
     }
 }
 
@@ -45,6 +52,7 @@ impl<M: Module> sealed::Sealed for Schedule<M> {
 }
 
 impl<M: Module> Collection<M> for Schedule<M> {
+    /// A schedule has no entries, so it takes no name away from the collections.
     fn name(&self) -> &'static str {
         ""
     }
@@ -57,23 +65,25 @@ impl<M: Module> Collection<M> for Schedule<M> {
         None
     }
 
+    /// Sets the timer for the next time.
     fn start(&self, cx: &mut Context<'_, M>) {
         let due = self.next_after(cx.time());
         cx.set_timer(self.key(due), due, self.expression.as_bytes());
     }
 
     fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
-        if timer.payload != self.expression.as_bytes()
-            || timer.key != self.key(timer.due).as_bytes()
-        {
+        let is_own = timer.payload == self.expression.as_bytes()
+            && timer.key == self.key(timer.due).as_bytes();
+        if !is_own {
             return Ok(false);
         }
         self.start(cx);
-        // Another version of the module may have had other rules for the time zone.
+        // The version of the module that set the timer may have had different rules for the time zone.
         let just_before = Timestamp::from_micros(timer.due.as_micros().saturating_sub(1));
-        if self.next_after(just_before) != timer.due {
-            return Ok(true);
+        let still_matches = self.next_after(just_before) == timer.due;
+        if still_matches {
+            (self.run)(cx, timer.due)?;
         }
-        (self.run)(cx, timer.due).map(|()| true)
+        Ok(true)
     }
 }

@@ -13,7 +13,7 @@ use crate::store::{Collection, Item, handle};
 /// If an operation fails, its numbers are used again.
 ///
 /// A partition skips the numbers that, as keys, belong to other partitions. So its numbers are unique in the whole
-/// service, and a call with such a key reaches the partition that has given it.
+/// service, and a call with such a key reaches the partition that has issued it.
 ///
 /// ```
 /// # use quorate_guest::prelude::*;
@@ -71,10 +71,9 @@ impl Sequence {
     /// [`Error::SEQUENCE_EXHAUSTED`] after 2^64 - 1; [`Error::MALFORMED_STATE`].
     pub fn next<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<u64> {
         let place = if const { M::__MESSAGING.is_some() } { place::rely_on(cx)? } else { None };
-        let is_own = |number: &u64| {
-            place
-                .as_ref()
-                .is_none_or(|it| partition_of(&number.to_string(), it.count) == it.partition)
+        let is_own = |number: &u64| match &place {
+            Some(place) => partition_of(&number.to_string(), place.count) == place.partition,
+            None => true,
         };
         let next = (self.last(cx)?..=u64::MAX).skip(1).find(is_own).ok_or_else(|| {
             Error::reserved(Error::SEQUENCE_EXHAUSTED, "every number of the sequence was given")

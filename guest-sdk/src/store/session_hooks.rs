@@ -1,5 +1,10 @@
-//! Tells the collections about their timers, and about sessions, also those from before a deployment
-//! (docs/internals/module-abi.md, "Existing sessions").
+//! Passes sessions and timers to the collections that need them, such as locks that end with their
+//! session, or jobs that need workers.
+//!
+//! After a deployment, the collections may have missed sessions that began or ended under the previous
+//! version (docs/internals/module-abi.md, "Existing sessions"). The host then walks through its own
+//! sessions and those in the module's data, in order of their ids. It calls [`session_exists`] or
+//! [`session_gone`] for each, and the response names the next id in the data.
 
 use crate::context::Context;
 use crate::error::Result;
@@ -20,7 +25,8 @@ pub(super) const REMOVED_AT_ONCE: usize = 1000;
 const END_TIMER: &[u8] = b"\0session-end\0";
 /// Payload of that timer for the only reason that matters to a collection.
 const CLOSED_BY_CLIENT: &[u8] = b"closed";
-/// Returns true if a collection has added the session.
+
+/// Tells all collections that a session has begun. Returns true if one of them has added it.
 pub(crate) fn begin<M: Module>(
     cx: &mut Context<'_, M>,
     session: SessionId,
@@ -33,6 +39,7 @@ pub(crate) fn begin<M: Module>(
     Ok(is_added)
 }
 
+/// Tells all collections that a session has ended.
 pub(crate) fn end<M: Module>(
     cx: &mut Context<'_, M>,
     session: SessionId,
@@ -55,7 +62,7 @@ fn end_later<M: Module>(cx: &mut Context<'_, M>, session: SessionId, reason: Ses
     cx.set_timer([END_TIMER, &session.to_bytes()].concat(), now, payload);
 }
 
-/// Returns false if the timer belongs to the module itself.
+/// Handles a timer of the library. Returns false if the timer belongs to the author's code.
 pub(crate) fn timer<M: Module>(cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
     if let Some(id) = timer.key.strip_prefix(END_TIMER).and_then(|id| id.try_into().ok()) {
         let is_closed = timer.payload == CLOSED_BY_CLIENT;
@@ -68,7 +75,7 @@ pub(crate) fn timer<M: Module>(cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Re
             return Ok(true);
         }
     }
-    // The schedule of this timer has changed or ended.
+    // Drop the timer of a schedule that has since been changed or removed.
     Ok(timer.key.starts_with(schedules::PREFIX.as_bytes()))
 }
 
@@ -97,7 +104,7 @@ pub(crate) fn session_exists<M: Module>(
     session_after(cx, session).map(Returned::Response)
 }
 
-/// Removes a session whose end another version of the module got.
+/// Removes a session that ended while a different version of the module was active.
 pub(crate) fn session_gone<M: Module>(
     cx: &mut Context<'_, M>,
     session: SessionId,
@@ -111,18 +118,25 @@ pub(crate) fn session_gone<M: Module>(
     session_after(cx, session).map(Returned::Response)
 }
 
-/// Returns the id of the next session that a collection has, or nothing.
+/// Returns the smallest session id after `last` that any collection has stored. The result is empty
+/// if there is none.
 pub(super) fn session_after<M: Module>(cx: &Context<'_, M>, last: SessionId) -> Result<Vec<u8>> {
     let mut ids = Vec::new();
     for prefix in M::COLLECTIONS.iter().filter_map(|collection| collection.sessions_prefix()) {
         let start = past([&*prefix, &last.to_bytes()].concat());
         let end = past(prefix.clone());
-        if start < end {
-            let found = cx.store().scan(&start, &end, Order::Ascending, 1, 0)?;
-            ids.extend(
-                found.iter().filter_map(|(key, _)| SessionId::decode(&mut &key[prefix.len()..])),
-            );
+        if start >= end {
+            continue;
+        }
+        let first_entry = cx.store().scan(&start, &end, Order::Ascending, 1, 0)?;
+        if let Some((key, _)) = first_entry.first()
+            && let Some(id) = SessionId::decode(&mut &key[prefix.len()..])
+        {
+            ids.push(id);
         }
     }
-    Ok(ids.into_iter().min().map_or_else(Vec::new, |id| id.to_bytes().to_vec()))
+    match ids.into_iter().min() {
+        Some(id) => Ok(id.to_bytes().to_vec()),
+        None => Ok(Vec::new()),
+    }
 }

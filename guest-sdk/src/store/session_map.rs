@@ -67,7 +67,7 @@ use crate::store::{Collection, Key, Map, Set, handle};
 /// let open = |name: &str| Command::Open { document: "plan".into(), name: name.into() };
 /// assert!(sim.call(ann, open("Ann"))?);
 /// assert!(!sim.call(bob, open("Bob"))?);
-/// // Ann's computer fails.
+/// // Ann's machine fails.
 /// sim.expire(ann);
 /// assert!(sim.call(bob, open("Bob"))?);
 /// assert_eq!(sim.query("plan".to_owned())?.as_deref(), Some("Bob"));
@@ -84,6 +84,12 @@ const ENTRY: bool = false;
 const BY_SESSION: bool = true;
 /// The end of a session reads about this number of bytes in one operation.
 const READ_AT_ONCE: Budget = Budget::new(4 << 20);
+
+/// The result of removing a key for a session.
+struct Released {
+    was_owner: bool,
+    bytes_read: usize,
+}
 
 impl<K, V> SessionMap<K, V> {
     /// Creates a handle for the map with this name. Every collection of a module needs its own name.
@@ -131,12 +137,14 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         if self.get(cx, key)?.is_some_and(|(owner, _)| owner != session) {
             return Ok(false);
         }
-        let (name, mut writes) = (self.declaration.name, Writes::default());
+        let name = self.declaration.name;
+        let mut writes = Writes::default();
         writes.put(name.key(&(BY_SESSION, session, key)), Vec::new())?;
         let stored = name.key(&(ENTRY, key));
         name.check_new_key::<(bool, K)>(&stored)?;
-        let entry = to_stored_json::<_, (SessionId, V)>(&(session, value));
-        writes.put(stored, entry.map_err(|error| name.unstorable(error))?.0)?;
+        let (entry, _) = to_stored_json::<_, (SessionId, V)>(&(session, value))
+            .map_err(|error| name.unstorable(error))?;
+        writes.put(stored, entry)?;
         writes.apply(cx);
         Ok(true)
     }
@@ -151,18 +159,18 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         session: SessionId,
         key: &K,
     ) -> Result<bool> {
-        Ok(self.release(cx, session, key)?.0)
+        Ok(self.release(cx, session, key)?.was_owner)
     }
 
-    /// Removes the key of a session. Returns whether the session owned it, and the bytes that were read.
+    /// Removes a key, if this session owns it.
     fn release<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
         session: SessionId,
         key: &K,
-    ) -> Result<(bool, usize)> {
+    ) -> Result<Released> {
         if !self.by_session().remove(cx, &((BY_SESSION, session), key.clone()))? {
-            return Ok((false, 0));
+            return Ok(Released { was_owner: false, bytes_read: 0 });
         }
         // Older releases listed a key for a session even if its insert failed. The entry has the real owner.
         let stored = self.declaration.name.key(&(ENTRY, key));
@@ -171,7 +179,7 @@ impl<K: Key + Clone, V: Serialize + DeserializeOwned> SessionMap<K, V> {
         if is_owner {
             cx.store_mut().delete(&stored)?;
         }
-        Ok((is_owner, entry.len()))
+        Ok(Released { was_owner: is_owner, bytes_read: entry.len() })
     }
 
     /// Converts the values that another version of the module stored as type `W`. Each entry keeps its session.
@@ -268,7 +276,7 @@ where
             if budget.is_spent() {
                 return Ok(false);
             }
-            budget.spend(self.release(cx, session, key)?.1);
+            budget.spend(self.release(cx, session, key)?.bytes_read);
         }
         Ok(keys.len() < REMOVED_AT_ONCE)
     }

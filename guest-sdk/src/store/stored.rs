@@ -1,4 +1,11 @@
-//! Tells a deployment what the module stores, and how it reads that (docs/internals/module-abi.md, "Stored types").
+//! Tells the host how this module reads stored data (docs/internals/module-abi.md, "Stored types").
+//!
+//! Before a deployment, the host asks the active and the new module the same three questions. It
+//! compares the answers, to find data that the new module would lose or misread:
+//!
+//! - [`describe`]: which collections are there, and with which types?
+//! - [`rewrite_values`]: what becomes of these values if they are decoded and encoded again?
+//! - [`show_key`]: what are the types and values of this key's fields?
 
 use std::cell::Cell;
 use std::fmt::Debug;
@@ -11,42 +18,56 @@ use crate::store::row_versions::{RowVersions, with_version};
 use crate::store::stored_type::quoted;
 use crate::store::{Key, Name};
 
-/// The type and the text of each field of a key.
-type KeyFields = Vec<(&'static str, String)>;
+/// The length that stands for an unreadable value in the response of [`rewrite_values`].
+const UNREADABLE: u32 = u32::MAX;
 
-thread_local! {
-    /// Is set while [`fields_of`] decodes a key.
-    static KEY_FIELDS: Cell<Option<KeyFields>> = const { Cell::new(None) };
+/// A decoded field of a key.
+struct KeyField {
+    /// The name of its type, such as `u32`.
+    kind: &'static str,
+    text: String,
 }
 
-/// The types of a collection, an index, or a kind of timers.
+thread_local! {
+    /// Collects the fields while [`fields_of`] decodes a key, and is `None` otherwise. [`Key::decode`]
+    /// has no parameter through which it could report them.
+    static KEY_FIELDS: Cell<Option<Vec<KeyField>>> = const { Cell::new(None) };
+}
+
+/// Describes a collection, an index, or a kind of timers, without type parameters.
 #[derive(Debug, Clone, Copy)]
 pub struct Stored {
     name: &'static str,
+    /// The kind in the description, such as `map` or `timers`.
     kind: &'static str,
     /// The byte between the name and the key of a row, if the collection also has other entries.
     rows: Option<u8>,
-    key: fn(&[u8]) -> Option<KeyFields>,
-    value: fn() -> Option<(&'static str, String)>,
+    decode_key: fn(&[u8]) -> Option<Vec<KeyField>>,
+    /// See [`Codec::__describe`].
+    describe_value: fn() -> Option<(&'static str, String)>,
+    /// Decodes a value, and encodes it again.
     rewrite: fn(&[u8]) -> Option<Vec<u8>>,
     versions: RowVersions,
 }
 
 impl Stored {
     pub(super) fn new<K: Key, V, C: Codec<V>>(name: &'static str, kind: &'static str) -> Self {
-        let rewrite = |bytes: &[u8]| C::encode(&as_stored(|| C::decode(bytes)).ok()?).ok();
-        let versions = RowVersions::PLAIN;
+        let rewrite = |bytes: &[u8]| {
+            let value = as_stored(|| C::decode(bytes)).ok()?;
+            C::encode(&value).ok()
+        };
         Self {
             name,
             kind,
             rows: None,
-            key: fields_of::<K>,
-            value: C::__describe,
+            decode_key: fields_of::<K>,
+            describe_value: C::__describe,
             rewrite,
-            versions,
+            versions: RowVersions::PLAIN,
         }
     }
 
+    /// As [`Stored::new`], for a collection without values.
     pub(super) fn of_keys<K: Key>(name: &'static str, kind: &'static str) -> Self {
         Self::new::<K, (), Raw>(name, kind)
     }
@@ -71,7 +92,8 @@ impl Stored {
         Self { versions, ..self }
     }
 
-    /// Returns a value as this module would store it, if it can read the value.
+    /// Returns a value as this module would store it, or `None` if it cannot read the value. Without
+    /// `runs_upgrades`, an old row keeps its version, and is read with the old type.
     fn rewritten(&self, value: &[u8], runs_upgrades: bool) -> Option<Vec<u8>> {
         if !runs_upgrades && let Some(upgrade) = self.versions.next_upgrade(value) {
             return upgrade.rewrite_old(value);
@@ -81,9 +103,10 @@ impl Stored {
     }
 
     fn describe(&self) -> String {
-        let (codec, value) = (self.value)().unwrap_or_else(|| ("raw", quoted("bytes")));
+        let (codec, value) = (self.describe_value)().unwrap_or_else(|| ("raw", quoted("bytes")));
         let rows = self.rows.map(|byte| byte.to_string()).unwrap_or_default();
-        let (name, kind) = (quoted(self.name), self.kind);
+        let name = quoted(self.name);
+        let kind = self.kind;
         let versions = self.versions.describe();
         format!(
             r#"{{"name":{name},"kind":"{kind}","rows":[{rows}],"codec":"{codec}","value":{value}{versions}}}"#
@@ -93,41 +116,51 @@ impl Stored {
     /// Returns the decoded key of a stored row, for a message.
     pub(super) fn row_text(&self, stored: &[u8]) -> Option<String> {
         let key = Name(self.name).strip(stored)?.strip_prefix(self.rows.as_slice())?;
-        Some(joined((self.key)(key)?.iter().map(|(_, text)| &**text)))
+        let fields = (self.decode_key)(key)?;
+        Some(joined(fields.iter().map(|field| field.text.as_str())))
     }
 }
 
-/// Decodes a field of a key, and notes its type. A key type of the module shows the types that it is built from.
+/// Runs `decode` for one field of a key. While [`fields_of`] runs, also records the field as one of
+/// the type `kind`. An author's own key type thus shows the basic types that it is built from.
 #[inline]
 pub(crate) fn key_field<T: Debug>(
     kind: &'static str,
     decode: impl FnOnce() -> Option<T>,
 ) -> Option<T> {
     #[cold]
-    fn note(mut fields: KeyFields, kind: &'static str, field: Option<&dyn Debug>) {
-        fields.extend(field.map(|field| (kind, format!("{field:?}"))));
+    fn record(mut fields: Vec<KeyField>, kind: &'static str, field: Option<&dyn Debug>) {
+        if let Some(field) = field {
+            fields.push(KeyField { kind, text: format!("{field:?}") });
+        }
         KEY_FIELDS.set(Some(fields));
     }
-    // The fields that `decode` reads are not noted.
+    // Taking the list pauses the recording. So a timestamp is not also recorded as the `u64` in it.
     let fields = KEY_FIELDS.take();
     let field = decode();
     if let Some(fields) = fields {
-        note(fields, kind, field.as_ref().map(|field| field as _));
+        record(fields, kind, field.as_ref().map(|field| field as &dyn Debug));
     }
     field
 }
 
-fn fields_of<K: Key>(mut key: &[u8]) -> Option<KeyFields> {
+/// Decodes a key as a `K`, and returns its fields. Returns `None` if it is not a `K`.
+fn fields_of<K: Key>(mut key: &[u8]) -> Option<Vec<KeyField>> {
     let escaped = key.escape_ascii().to_string();
     KEY_FIELDS.set(Some(Vec::new()));
     let is_decoded = K::decode(&mut key).is_some() && key.is_empty();
-    let mut fields = KEY_FIELDS.take().filter(|_| is_decoded)?;
+    let mut fields = KEY_FIELDS.take()?;
+    if !is_decoded {
+        return None;
+    }
     if fields.is_empty() && !escaped.is_empty() {
-        fields.push(("an own type", escaped));
+        // The type decodes the bytes by itself. The host compares this name between releases.
+        fields.push(KeyField { kind: "an own type", text: escaped });
     }
     Some(fields)
 }
 
+/// Shows several fields as a tuple, and a single one as it is.
 fn joined<'a>(fields: impl Iterator<Item = &'a str>) -> String {
     match &fields.collect::<Vec<_>>()[..] {
         fields @ [_, _, ..] => format!("({})", fields.join(", ")),
@@ -139,10 +172,12 @@ fn all<M: Module>() -> Vec<Stored> {
     M::COLLECTIONS.iter().flat_map(|collection| collection.stored()).collect()
 }
 
+/// Returns the JSON that describes all collections of the module.
 pub(crate) fn describe<M: Module>() -> Vec<u8> {
     let collections: Vec<_> = all::<M>().iter().map(Stored::describe).collect();
-    let dropped: Vec<_> = M::DROPPED.iter().map(|place| quoted(place)).collect();
-    let (collections, dropped) = (collections.join(","), dropped.join(","));
+    let collections = collections.join(",");
+    let dropped: Vec<_> = M::DROPPED.iter().map(|path| quoted(path)).collect();
+    let dropped = dropped.join(",");
     // Only `#[module]` does these two things.
     let lists_timers = M::__DEFINITION.is_some();
     let refuses_jumps = M::__DEFINITION.is_some();
@@ -153,6 +188,8 @@ pub(crate) fn describe<M: Module>() -> Vec<u8> {
     .into_bytes()
 }
 
+/// Decodes and encodes values of the collection at `position` in the description. The response has
+/// the length and the bytes of each result.
 pub(crate) fn rewrite_values<M: Module>(
     position: u32,
     values: &[&[u8]],
@@ -160,15 +197,24 @@ pub(crate) fn rewrite_values<M: Module>(
 ) -> Vec<u8> {
     let stored = all::<M>()[position as usize];
     let mut response = Vec::new();
-    for value in values.iter().map(|value| stored.rewritten(value, runs_upgrades)) {
-        response.extend(value.as_ref().map_or(u32::MAX, |it| it.len() as u32).to_le_bytes());
-        response.extend(value.unwrap_or_default());
+    for value in values {
+        match stored.rewritten(value, runs_upgrades) {
+            Some(rewritten) => {
+                response.extend((rewritten.len() as u32).to_le_bytes());
+                response.extend(rewritten);
+            }
+            None => response.extend(UNREADABLE.to_le_bytes()),
+        }
     }
     response
 }
 
+/// Decodes a key of the collection at `position`. The response has the types of its fields, a zero
+/// byte, and their values. It is empty if the key has a different type.
 pub(crate) fn show_key<M: Module>(position: u32, key: &[u8]) -> Vec<u8> {
-    let Some(fields) = (all::<M>()[position as usize].key)(key) else { return Vec::new() };
-    let types = joined(fields.iter().map(|(kind, _)| *kind));
-    format!("{types}\0{}", joined(fields.iter().map(|(_, text)| &**text))).into_bytes()
+    let stored = all::<M>()[position as usize];
+    let Some(fields) = (stored.decode_key)(key) else { return Vec::new() };
+    let types = joined(fields.iter().map(|field| field.kind));
+    let values = joined(fields.iter().map(|field| field.text.as_str()));
+    format!("{types}\0{values}").into_bytes()
 }

@@ -1,7 +1,14 @@
-//! Describes a stored type by its `Deserialize`, so that it needs no schema (docs/internals/module-abi.md, "Stored types").
+//! Describes a stored type as JSON, using only its `Deserialize` (docs/internals/module-abi.md,
+//! "Stored types"). A deployment compares these descriptions between two versions of a module.
 //!
-//! A deserializer follows a path into the type, notes what the type asks for there, and fails. So it rarely has
-//! to make up a value, which the type might refuse. A part that it cannot reach is described as `any`.
+//! A type reveals its shape by what it asks of a deserializer: `deserialize_struct` with its field
+//! names, `deserialize_u64`, and so on. So the [`Tracer`] deserializes the type once for each of its
+//! parts. In each such *run*, a fake deserializer, the [`Probe`], follows a *path* to the wanted part,
+//! records what the type asks for there, and fails on purpose. A path is a list of indexes: `[2, 0]`
+//! is the first part of the third field.
+//!
+//! The probe skips the other fields of a struct, so it rarely has to make up a value, which the type
+//! might refuse. A part that it cannot reach is described as `any`.
 
 use std::any::type_name;
 use std::cell::{Cell, RefCell};
@@ -15,29 +22,37 @@ use serde::de::{
 
 use crate::codec::time::as_stored;
 
+/// Parts beyond this depth, or beyond this number, are described as `any`.
 const DEPTH_MAX: usize = 30;
 const PARTS_MAX: u32 = 5000;
-/// Strings that are tried for the values before the wanted one: earlier items of a tuple, and keys of a map.
+/// Earlier items of a tuple and the key of a map cannot be skipped, so the probe makes them up. It
+/// tries these strings in turn, because a type may accept only numbers, UUIDs or dates.
 const SAMPLES: [&str; 5] =
     ["", "0", "00000000-0000-0000-0000-000000000000", "1970-01-01T00:00:00Z", "1970-01-01"];
 
 type Names = &'static [&'static str];
 
 thread_local! {
+    /// The name that [`meaning`] has given to the scalar of the current run.
     static MEANING: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
-/// Gives a scalar another name in the description. Call it in `deserialize`, with the result of the inner type.
+/// Gives a scalar a more specific name in the description, such as `timestamp` instead of `u64`.
+/// Call it in `deserialize`, with the result of the inner type. That is an error if the probe has
+/// stopped there.
 pub(crate) fn meaning<T, E>(name: &'static str, result: Result<T, E>) -> Result<T, E> {
     result.inspect_err(|_| MEANING.set(Some(name)))
 }
 
-/// Returns the description of `T` in JSON.
+/// Returns the description of `T` in JSON. `is_human_readable` is true for the codec JSON.
 pub(crate) fn describe<T: DeserializeOwned>(is_human_readable: bool) -> String {
-    let run = |probe: Probe<'_>| drop(as_stored(|| T::deserialize(probe)));
-    Tracer { run: &run, is_human_readable, path: Vec::new(), parts: 0 }.describe().1
+    let deserialize = |probe: Probe<'_>| drop(as_stored(|| T::deserialize(probe)));
+    let mut tracer =
+        Tracer { deserialize: &deserialize, is_human_readable, path: Vec::new(), parts: 0 };
+    tracer.describe().json
 }
 
+/// Returns `text` as a JSON string.
 pub(super) fn quoted(text: &str) -> String {
     serde_json::to_string(text).expect("a string is JSON")
 }
@@ -54,10 +69,14 @@ enum Part {
     Variants(Names),
 }
 
+/// Walks through all parts of a type, depth first.
 struct Tracer<'a> {
-    run: &'a dyn Fn(Probe<'_>),
+    /// Deserializes the whole type from a probe.
+    deserialize: &'a dyn Fn(Probe<'_>),
     is_human_readable: bool,
+    /// The path of the part that is being described.
     path: Vec<usize>,
+    /// The number of parts so far.
     parts: u32,
 }
 
@@ -65,96 +84,154 @@ struct Tracer<'a> {
 #[derive(Default)]
 struct Run {
     is_human_readable: bool,
+    /// The one of [`SAMPLES`] that this run uses.
     sample: &'static str,
-    /// The named types on the path.
+    /// The named types on the path so far, to detect a recursive type.
     outer: RefCell<Vec<&'static str>>,
-    /// Equal for the name and the aliases of the last field or variant on the path.
+    /// Identifies the field or variant at the end of the path. It is equal for a name and its aliases.
     identity: Cell<Option<u64>>,
+    /// What the type has asked for at the end of the path.
     found: Cell<Option<Part>>,
 }
 
+/// The result of the run that has reached a part.
+struct Found {
+    part: Part,
+    /// See [`Run::identity`].
+    identity: Option<u64>,
+}
+
+/// The description of a part.
+struct Described {
+    json: String,
+    /// See [`Run::identity`].
+    identity: Option<u64>,
+}
+
+/// A field of a struct, or a variant of an enum.
+struct Member {
+    /// Its name and its aliases, as JSON strings with commas between them.
+    names: String,
+    ty: Described,
+}
+
 impl Tracer<'_> {
-    /// Returns the [`Run::identity`] and the description of the part at the path.
-    fn describe(&mut self) -> (Option<u64>, String) {
+    /// Describes the part at the current path, and all parts inside it.
+    fn describe(&mut self) -> Described {
         self.parts += 1;
-        let is_allowed = self.path.len() < DEPTH_MAX && self.parts < PARTS_MAX;
-        let found = SAMPLES.into_iter().filter(|_| is_allowed).find_map(|sample| {
-            let run = Run { is_human_readable: self.is_human_readable, sample, ..Run::default() };
-            MEANING.set(None);
-            (self.run)(Probe { run: &run, path: Some(&self.path), depth: 0 });
-            Some((run.identity.get(), run.found.get()?))
-        });
-        let (identity, part) = found.unwrap_or((None, Part::Scalar("any")));
-        let text = match part {
-            Part::Scalar(name) => quoted(MEANING.take().filter(|_| name != "any").unwrap_or(name)),
-            Part::Optional => format!(r#"{{"optional":{}}}"#, self.inner(0).1),
-            Part::List => format!(r#"{{"list":{}}}"#, self.inner(0).1),
-            // A struct with `#[serde(flatten)]` looks like a map of anything.
-            Part::Map => match self.inner(1).1 {
-                value if value == quoted("any") => value,
-                value => format!(r#"{{"map":[{},{value}]}}"#, self.inner(0).1),
+        let unreachable = Found { part: Part::Scalar("any"), identity: None };
+        let Found { part, identity } = self.find_part().unwrap_or(unreachable);
+        let json = match part {
+            Part::Scalar(name) => match MEANING.take() {
+                Some(meaning) if name != "any" => quoted(meaning),
+                _ => quoted(name),
             },
+            Part::Optional => format!(r#"{{"optional":{}}}"#, self.inner(0).json),
+            Part::List => format!(r#"{{"list":{}}}"#, self.inner(0).json),
+            Part::Map => self.describe_map(),
             Part::Tuple(length) => {
-                let items: Vec<_> = (0..length).map(|at| self.inner(at).1).collect();
+                let items: Vec<_> = (0..length).map(|index| self.inner(index).json).collect();
                 format!(r#"{{"tuple":[{}]}}"#, items.join(","))
             }
             Part::Fields(names) => format!(r#"{{"fields":[{}]}}"#, self.members(names)),
             Part::Variants(names) => format!(r#"{{"variants":[{}]}}"#, self.members(names)),
         };
-        (identity, text)
+        Described { json, identity }
     }
 
-    fn inner(&mut self, at: usize) -> (Option<u64>, String) {
-        self.path.push(at);
+    /// Starts a run for each sample, until one reaches the current path.
+    fn find_part(&self) -> Option<Found> {
+        if self.path.len() >= DEPTH_MAX || self.parts >= PARTS_MAX {
+            return None;
+        }
+        for sample in SAMPLES {
+            let run = Run { is_human_readable: self.is_human_readable, sample, ..Run::default() };
+            MEANING.set(None);
+            (self.deserialize)(Probe { run: &run, path: Some(&self.path), depth: 0 });
+            if let Some(part) = run.found.get() {
+                return Some(Found { part, identity: run.identity.get() });
+            }
+        }
+        None
+    }
+
+    /// Describes the part with this index inside the current one.
+    fn inner(&mut self, index: usize) -> Described {
+        self.path.push(index);
         let inner = self.describe();
         self.path.pop();
         inner
     }
 
-    /// serde lists the aliases of a member beside its name.
+    fn describe_map(&mut self) -> String {
+        let value = self.inner(1).json;
+        // A struct with `#[serde(flatten)]` looks like a map of anything.
+        if value == quoted("any") {
+            return value;
+        }
+        let key = self.inner(0).json;
+        format!(r#"{{"map":[{key},{value}]}}"#)
+    }
+
+    /// Describes fields or variants. serde lists the aliases of a member next to its name, so
+    /// neighbours with the same identity are merged.
     fn members(&mut self, names: Names) -> String {
-        let mut members: Vec<(Option<u64>, String, String)> = Vec::new();
-        for (at, name) in names.iter().enumerate() {
-            let (identity, inner) = self.inner(at);
-            match members.last_mut().filter(|last| identity.is_some() && last.0 == identity) {
-                Some((_, names, _)) => *names = format!("{names},{}", quoted(name)),
-                None => members.push((identity, quoted(name), inner)),
+        let mut members: Vec<Member> = Vec::new();
+        for (index, name) in names.iter().enumerate() {
+            let ty = self.inner(index);
+            match members.last_mut() {
+                Some(last) if ty.identity.is_some() && last.ty.identity == ty.identity => {
+                    last.names = format!("{},{}", last.names, quoted(name));
+                }
+                _ => members.push(Member { names: quoted(name), ty }),
             }
         }
-        let members = members.iter().map(|(_, names, inner)| format!("[[{names}],{inner}]"));
+        let members =
+            members.iter().map(|member| format!("[[{}],{}]", member.names, member.ty.json));
         members.collect::<Vec<_>>().join(",")
     }
 }
 
+/// The fake deserializer for one part of a type.
 #[derive(Clone, Copy)]
 struct Probe<'a> {
     run: &'a Run,
-    /// The rest of the path, or `None` to make up a value.
+    /// The rest of the path. `None` if this part is off the path, and needs a made-up value.
     path: Option<&'a [usize]>,
     depth: usize,
 }
 
 impl<'a> Probe<'a> {
-    /// Ends the run if this is the wanted part. Otherwise returns access to its first `length` inner parts.
+    /// Handles the type's request for a `part`. At the end of the path, records it and ends the run.
+    /// Otherwise returns access to the parts inside it. A made-up value gets `length` of them.
     fn enter(self, part: Part, length: usize) -> Result<Inner<'a>, Error> {
-        let (wanted, path) = match self.path {
+        let has_names = matches!(part, Part::Fields(_) | Part::Variants(_));
+        let names: Names = match part {
+            Part::Fields(names) | Part::Variants(names) => names,
+            _ => &[],
+        };
+        let depth = self.depth + 1;
+        match self.path {
             Some([]) => {
                 self.run.found.set(Some(part));
-                return Err(Error::custom("found"));
+                Err(Error::custom("found"))
             }
-            Some([wanted, rest @ ..]) => (Some(*wanted), Some(rest)),
-            None if self.depth > DEPTH_MAX => return Err(Error::custom("endless")),
-            None => (None, None),
-        };
-        let probe = Self { path, depth: self.depth + 1, ..self };
-        let (names, at) = match part {
-            Part::Fields(names) | Part::Variants(names) => (names, wanted.unwrap_or(0)),
-            _ => (&[][..], 0),
-        };
-        Ok(Inner { probe, wanted, at, length: wanted.map_or(length, |at| at + 1), names })
+            Some([wanted, rest @ ..]) => Ok(Inner {
+                probe: Self { path: Some(rest), depth, ..self },
+                wanted: Some(*wanted),
+                // Only a part with a name can be reached without those before it.
+                index: if has_names { *wanted } else { 0 },
+                length: *wanted + 1,
+                names,
+            }),
+            None if self.depth > DEPTH_MAX => Err(Error::custom("endless")),
+            None => {
+                Ok(Inner { probe: Self { depth, ..self }, wanted: None, index: 0, length, names })
+            }
+        }
     }
 
-    /// Describes a type inside itself as `any`.
+    /// Ends the run with `any` if the type `name` appears inside itself at the end of the path.
     fn check_recursion(self, name: &'static str) -> Result<(), Error> {
         if self.path.is_none() {
             return Ok(());
@@ -167,6 +244,8 @@ impl<'a> Probe<'a> {
     }
 }
 
+/// Implements the `Deserializer` methods for scalars. Each line has the method, the name in the
+/// description, and the visitor's call with a made-up value. `$this` is the probe in that call.
 macro_rules! scalars {
     ($this:ident; $($method:ident $name:literal $visit:ident($($sample:expr)?),)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -278,27 +357,39 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 }
 
-/// The inner parts of a type. The key and the value of a map are the parts 0 and 1.
+/// Hands out the parts inside a list, tuple, map, struct or enum. The key and the value of a map are
+/// the parts 0 and 1.
 struct Inner<'a> {
+    /// The probe for the wanted part.
     probe: Probe<'a>,
+    /// The index of the part that is on the path, if any.
     wanted: Option<usize>,
-    at: usize,
+    /// The index of the next part.
+    index: usize,
+    /// The index at which the parts end.
     length: usize,
+    /// The names of the fields or variants. Empty for other kinds.
     names: Names,
 }
 
 impl<'a> Inner<'a> {
+    /// Returns the probe for the next part.
     fn next(&mut self) -> Probe<'a> {
-        let path = self.probe.path.filter(|_| self.wanted == Some(self.at));
-        self.at += 1;
+        let is_on_path = self.wanted == Some(self.index);
+        let path = if is_on_path { self.probe.path } else { None };
+        self.index += 1;
         Probe { path, ..self.probe }
     }
 
+    /// Gives the type the name of the next field or variant.
     fn name<'de, S: DeserializeSeed<'de>>(&self, seed: S) -> Result<S::Value, Error> {
-        let name = self.names.get(self.at).copied().unwrap_or_default();
+        let name = self.names.get(self.index).copied().unwrap_or_default();
         let member = seed.deserialize(StrDeserializer::new(name))?;
-        // A derived type turns the name into a small enum, with one variant for a name and its aliases.
-        if matches!(self.probe.path, Some([])) && size_of::<S::Value>() <= 2 {
+        // A derived type turns the name into a small enum, which has one variant for a name and its
+        // aliases. So the discriminant identifies the member.
+        let is_end_of_path = matches!(self.probe.path, Some([]));
+        let is_small_enum = size_of::<S::Value>() <= 2;
+        if is_end_of_path && is_small_enum {
             let mut hasher = DefaultHasher::new();
             std::mem::discriminant(&member).hash(&mut hasher);
             self.probe.run.identity.set(Some(hasher.finish()));
@@ -314,7 +405,10 @@ impl<'de> SeqAccess<'de> for Inner<'_> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, Error> {
-        (self.at < self.length).then(|| seed.deserialize(self.next())).transpose()
+        if self.index >= self.length {
+            return Ok(None);
+        }
+        seed.deserialize(self.next()).map(Some)
     }
 }
 
@@ -328,7 +422,10 @@ impl<'de> MapAccess<'de> for Inner<'_> {
         if self.names.is_empty() {
             return self.next_element_seed(seed);
         }
-        (self.at < self.length).then(|| self.name(seed)).transpose()
+        if self.index >= self.length {
+            return Ok(None);
+        }
+        self.name(seed).map(Some)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {

@@ -1,4 +1,7 @@
-//! A map whose entries can also be found by other fields.
+//! [`Table`]: a map whose rows can also be found through indexes.
+//!
+//! This file has the author's API, in which each write also updates the indexes. `table_repair.rs`
+//! fixes the indexes at a deployment, and `table_background.rs` converts rows and fills staged indexes.
 
 use std::borrow::Borrow;
 use std::ops::RangeBounds;
@@ -114,7 +117,7 @@ impl<K, V> Table<K, V, Json> {
         self
     }
 
-    /// Takes the place of all upgrades up to `version`, once each cluster has converted its rows.
+    /// Replaces all upgrades up to `version`, once each cluster has converted its rows.
     ///
     /// # Panics
     /// As [`Table::upgrades`].
@@ -164,7 +167,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
     ) -> Result<V> {
         let mut value = self.get(cx, key)?.ok_or_else(|| self.entries.name().no_row())?;
         change(&mut value);
-        self.insert(cx, key, &value).map(|()| value)
+        self.insert(cx, key, &value)?;
+        Ok(value)
     }
 
     /// Removes `key` and its value, if it exists.
@@ -175,45 +179,58 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.replace(cx, key, None)
     }
 
+    /// Sets or removes a row, with its entries in all indexes. An error changes nothing.
     fn replace<M: Module>(&self, cx: &mut Context<'_, M>, key: &K, new: Option<&V>) -> Result<()> {
         let name = self.entries.name();
-        let stored = name.key(key);
-        let encoded = &stored[name.0.len() + 1..];
-        let old = self.get(cx, key)?;
-        if new.is_some() && old.is_none() {
-            name.check_new_key::<K>(&stored)?;
+        let stored_key = name.key(key);
+        let row_key = &stored_key[name.0.len() + 1..];
+        let old_row = self.get(cx, key)?;
+        if new.is_some() && old_row.is_none() {
+            name.check_new_key::<K>(&stored_key)?;
         }
-        // A later write removes the entries of the row as it is read, which lacks the fields that serde skips.
-        let encode = |new| self.entries.versions.encode::<V, C>(name, new);
-        let (bytes, new) = new.map(encode).transpose()?.unzip();
+        // Index the row as it will be read, without the fields that serde skips. A later write finds
+        // the old entries from that form.
+        let encode = |row| self.entries.versions.encode::<V, C>(name, row);
+        let encoded = new.map(encode).transpose()?;
+        let (new_bytes, new_row) = encoded.unzip();
+
         let mut writes = Writes::default();
         let mut notes = Vec::new();
         for index in self.indexes {
-            let [old, new] = [&old, &new].map(|row| index.entry(encoded, row.as_ref()?));
-            if let Some(new) = &new {
-                check_key(&new.stored)?;
-                new.check_unique(cx.store())?;
+            let old_entry = old_row.as_ref().and_then(|row| index.entry(row_key, row));
+            let new_entry = new_row.as_ref().and_then(|row| index.entry(row_key, row));
+            if let Some(entry) = &new_entry {
+                check_key(&entry.stored)?;
+                entry.check_unique(cx.store())?;
             }
-            if old == new {
+            if old_entry == new_entry {
                 continue;
             }
-            notes.extend([&old, &new].into_iter().filter_map(|entry| entry.as_ref()?.note_key()));
-            // A row may be older than a staged index, and have a field that is too long for it.
-            if let Some(old) = old.filter(|old| old.stored.len() <= KEY_BYTES_MAX) {
-                writes.delete(old.stored)?;
-            }
-            if let Some(new) = new {
-                if index.row_key(&new.stored) != Some(encoded) {
-                    return Err(Name(new.index).unreadable_key());
+            for entry in old_entry.iter().chain(&new_entry) {
+                if let Some(note) = entry.note_key() {
+                    notes.push(note);
                 }
-                writes.put(new.stored, Vec::new())?;
+            }
+            // A row may be older than a staged index, and have a field that is too long for it.
+            if let Some(entry) = old_entry
+                && entry.stored.len() <= KEY_BYTES_MAX
+            {
+                writes.delete(entry.stored)?;
+            }
+            if let Some(entry) = new_entry {
+                let is_readable = index.row_key(&entry.stored) == Some(row_key);
+                if !is_readable {
+                    return Err(Name(entry.index).unreadable_key());
+                }
+                writes.put(entry.stored, Vec::new())?;
             }
         }
-        match bytes {
-            Some(bytes) => writes.put(stored, bytes)?,
-            None => writes.delete(stored)?,
+        match new_bytes {
+            Some(bytes) => writes.put(stored_key, bytes)?,
+            None => writes.delete(stored_key)?,
         }
         writes.apply(cx);
+        // A staged unique index keeps notes on its duplicates.
         notes.iter().try_for_each(|note| duplicates::update_note(cx, note))
     }
 
@@ -318,7 +335,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         index: &Index<I, K, V>,
         bounds: Bounds,
     ) -> Rows<'a, K, V, C> {
-        let (table, name) = (self.entries.name(), index.name());
+        let table = self.entries.name();
+        let name = index.name();
+        // This panics if the module must list the index, and does not.
         cx.store_for(&index.declaration());
         let listed = self.indexes.iter().find(|listed| listed.name() == name);
         let Some(listed) = listed else {
@@ -379,7 +398,8 @@ impl<V, C: Codec<V>> Table<u64, V, C> {
                 ids.continue_after(cx, largest.map_or(key, |(largest, _)| largest))?;
                 key = ids.next(cx)?;
             }
-            self.insert(cx, &key, value).map(|()| key)
+            self.insert(cx, &key, value)?;
+            Ok(key)
         })
     }
 }

@@ -1,9 +1,14 @@
-//! Converts the rows of a table and fills its staged indexes, while commands run (docs/internals/module-abi.md,
-//! "Background work").
+//! Converts the old rows of a table and fills its staged indexes in the background, while commands
+//! run (docs/internals/module-abi.md, "Background work"). A *staged* index is one that cannot be read
+//! yet, because it may be incomplete.
 //!
-//! Each activation begins this work anew, and a timer does it in steps. It goes through a list of [`Stage`]s. A stage
-//! visits the keys that existed when it began, because commands write all later ones as they should be. Only the
-//! end of the last stage marks the work as done.
+//! Each activation writes a [`TableRecord`] with the work that is left, and starts this work from the
+//! beginning. A timer then does it in small steps. The payload of the timer says where to continue.
+//!
+//! The work goes through [`Stage`]s: `StaleEntries` and `StaleNotes` for each index to fill, then
+//! `Count`, and then `Rows`. A stage visits only the keys up to the last one that existed when it
+//! began, because commands write new rows in their final form. Only the end of the last stage marks
+//! the work as done.
 
 use std::time::Duration;
 
@@ -22,7 +27,7 @@ use crate::store::{Key, Name, Store, Table, TableIndex, duplicates};
 
 /// Prefix of the timer. The name of the table follows. The payload is a [`Position`].
 pub(super) const BACKGROUND_TIMER: &[u8] = b"\0background\0";
-/// The leader decides how long commands have for themselves between two steps.
+/// The delay of the timer is nominal. The leader spaces the steps, so that commands go first.
 const STEP_PAUSE: Duration = Duration::from_millis(1);
 /// Counting a row costs this many bytes of the budget.
 const COUNTED_ROW_BYTES: usize = 8;
@@ -30,7 +35,7 @@ const COUNTED_ROW_BYTES: usize = 8;
 enum Stage<K: 'static, V: 'static> {
     /// Removes the entries that another version has left in this index.
     StaleEntries(&'static dyn TableIndex<K, V>),
-    /// Removes the notes on duplicates that it has left.
+    /// Removes that version's outdated notes on duplicates (`duplicates.rs`).
     StaleNotes(&'static dyn TableIndex<K, V>),
     /// Counts the rows, so that operators see a total.
     Count,
@@ -38,8 +43,18 @@ enum Stage<K: 'static, V: 'static> {
     Rows,
 }
 
+/// The result of running a stage within one step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum StageProgress {
+    Finished,
+    /// The step has reached its limit.
+    Paused,
+}
+
+/// Says where the next step continues.
 #[derive(Default)]
 struct Position {
+    /// The index in the list of stages.
     stage: u32,
     /// The keys that the stage has not visited are in `[next, end)`. Both are empty before it begins.
     next: Vec<u8>,
@@ -54,6 +69,7 @@ impl Position {
         Some(Self { stage: u32::from_le_bytes(*stage), next: next.to_vec(), end: end.to_vec() })
     }
 
+    /// Writes the stage, the length of `next`, `next` and `end`.
     fn encode(&self) -> Vec<u8> {
         let length = self.next.len() as u32;
         [&self.stage.to_le_bytes(), &length.to_le_bytes(), &*self.next, &self.end].concat()
@@ -80,23 +96,26 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let table = self.entries.name();
         let versions = self.entries.versions;
         let Some(record) = TableRecord::read(store, table)? else { return Ok(()) };
-        let name = table.0;
-        if last_key(store, &table.prefix()).is_none() {
-            Ok(())
-        } else if record.newest > versions.newest() {
+        let is_empty = last_key(store, &table.prefix()).is_none();
+        if is_empty {
+            return Ok(());
+        }
+        if record.newest > versions.newest() {
+            let name = table.0;
             let newest = record.newest;
             let text = format!(
                 "the rows of {name} have version {newest}: keep the upgrade, or replace it with .version({newest})"
             );
-            Err(Error::reserved(Error::MALFORMED_STATE, text))
-        } else if record.is_converting() && record.oldest < versions.oldest() {
-            Err(still_converting(table))
-        } else {
-            Ok(())
+            return Err(Error::reserved(Error::MALFORMED_STATE, text));
         }
+        if record.is_converting() && record.oldest < versions.oldest() {
+            return Err(still_converting(table));
+        }
+        Ok(())
     }
 
-    /// Records what is left to do after an activation. Returns false if there is nothing.
+    /// Records what is left to do after an activation, and sets the timer. Returns false if there is
+    /// nothing to do.
     pub(super) fn begin_background_work<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -120,14 +139,14 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         Ok(record.has_work())
     }
 
-    /// Runs a step. Returns true if it has ended the work.
+    /// Runs a step. Returns true if this step has finished the work.
     pub(super) fn background_step<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
         payload: &[u8],
     ) -> Result<bool> {
         let table = self.entries.name();
-        // Another version may have set the timer.
+        // A different version may have set the timer, so there may be no work.
         let record = TableRecord::read(cx.store(), table)?.filter(TableRecord::has_work);
         let Some(record) = record else { return Ok(false) };
         let stages = self.stages(&record);
@@ -135,7 +154,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let mut step =
             Step { record, position, budget: Budget::BACKGROUND, rows_left: self.rows_per_step };
         while let Some(stage) = stages.get(step.position.stage as usize) {
-            if !self.run_stage(cx, stage, &mut step)? {
+            if self.run_stage(cx, stage, &mut step)? == StageProgress::Paused {
                 step.record.write(cx, table)?;
                 self.continue_later(cx, &step.position);
                 return Ok(false);
@@ -143,14 +162,21 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             step.position = Position { stage: step.position.stage + 1, ..Position::default() };
         }
         let newest = step.record.newest;
-        TableRecord { oldest: newest, newest, filling: Vec::new(), done: 0, total: 0 }
-            .write(cx, table)?;
+        let finished =
+            TableRecord { oldest: newest, newest, filling: Vec::new(), done: 0, total: 0 };
+        finished.write(cx, table)?;
         Ok(true)
     }
 
     fn stages(&self, record: &TableRecord) -> Vec<Stage<K, V>> {
-        let of_index = |index| [Stage::StaleEntries(index), Stage::StaleNotes(index)];
-        self.filling_indexes(record).flat_map(of_index).chain([Stage::Count, Stage::Rows]).collect()
+        let mut stages = Vec::new();
+        for index in self.filling_indexes(record) {
+            stages.push(Stage::StaleEntries(index));
+            stages.push(Stage::StaleNotes(index));
+        }
+        stages.push(Stage::Count);
+        stages.push(Stage::Rows);
+        stages
     }
 
     fn filling_indexes(
@@ -160,20 +186,23 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         self.staged_indexes().filter(|index| record.filling.iter().any(|name| name == index.name()))
     }
 
-    /// Returns false if the step ends before the stage.
+    /// Visits the keys of a stage, until they end or the step reaches its limit.
     fn run_stage<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
         stage: &Stage<K, V>,
         step: &mut Step,
-    ) -> Result<bool> {
-        if step.position.end.is_empty() {
+    ) -> Result<StageProgress> {
+        let has_begun = !step.position.end.is_empty();
+        if !has_begun {
             let prefix = match stage {
                 Stage::StaleEntries(index) => Name(index.name()).prefix(),
                 Stage::StaleNotes(index) => duplicates::prefix_of_notes(index.name()),
                 Stage::Count | Stage::Rows => self.entries.name().prefix(),
             };
-            let Some(last) = last_key(cx.store(), &prefix) else { return Ok(true) };
+            let Some(last) = last_key(cx.store(), &prefix) else {
+                return Ok(StageProgress::Finished);
+            };
             step.position.next = prefix;
             step.position.end = after(last);
         }
@@ -186,13 +215,13 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             }
             for (key, value) in batch {
                 if step.is_over() {
-                    return Ok(false);
+                    return Ok(StageProgress::Paused);
                 }
                 self.visit_entry(cx, stage, &key, &value, step)?;
                 step.position.next = after(key);
             }
         }
-        Ok(true)
+        Ok(StageProgress::Finished)
     }
 
     fn visit_entry<M: Module>(
@@ -224,7 +253,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         }
     }
 
-    /// An error keeps the work at this row, and the cluster repeats the step until someone corrects the cause.
+    /// Stores a row in the newest version, and adds its entries to the indexes that are being filled.
+    ///
+    /// After an error, the work stays at this row. The cluster repeats the step until the cause is fixed.
     fn update_row<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -233,7 +264,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         record: &TableRecord,
     ) -> Result<()> {
         let table = self.entries.name();
-        let is_old = record.is_converting() && split_version(value).0 != record.newest;
+        let is_old = record.is_converting() && split_version(value).version != record.newest;
         if !is_old && record.filling.is_empty() {
             return Ok(());
         }
@@ -247,7 +278,8 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             cx.store_mut().put(key, &with_version(record.newest, json.into_owned()))?;
         }
         for index in self.filling_indexes(record) {
-            if let Some(entry) = index.entry(&key[table.0.len() + 1..], &row) {
+            let row_key = &key[table.0.len() + 1..];
+            if let Some(entry) = index.entry(row_key, &row) {
                 entry.fill(cx, || self.row_text(key))?;
             }
         }
@@ -266,7 +298,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         let mut duplicates = Vec::new();
         for index in self.staged_indexes() {
             for [one, other] in self.duplicate_rows(store, index)? {
-                let [index, one, other] = [index.name(), &one, &other].map(quoted);
+                let index = quoted(index.name());
+                let one = quoted(&one);
+                let other = quoted(&other);
                 duplicates.push(format!(r#"{{"index":{index},"rows":[{one},{other}]}}"#));
             }
         }

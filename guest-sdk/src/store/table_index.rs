@@ -1,4 +1,7 @@
-//! Indexes of a table. An index is a set whose keys consist of a field and the key of a row.
+//! The indexes of a table, and the iterator that reads rows through an index.
+//!
+//! An index has one entry for each row. Its key is `INDEX 0 FIELD ROW_KEY`, and its value is empty. So
+//! a scan of the index returns the keys of the rows in the order of their fields.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -53,7 +56,9 @@ pub trait TableIndex<K, V>: Sealed {
 /// The entry of an index for one row.
 #[derive(Debug, PartialEq, Eq)]
 pub struct IndexEntry {
+    /// The name of the index.
     pub(super) index: &'static str,
+    /// The stored key of the entry.
     pub(super) stored: Vec<u8>,
     /// Length of `stored` without the key of the row. `None` if the index is not unique.
     unique_bytes: Option<usize>,
@@ -61,20 +66,26 @@ pub struct IndexEntry {
 }
 
 impl IndexEntry {
+    /// In a unique index, returns the prefix that this entry would share with a duplicate.
     fn unique_field(&self) -> Option<&[u8]> {
         self.unique_bytes.map(|bytes| &self.stored[..bytes])
     }
 
-    /// Returns the key of the note on duplicates, if the index is unique, but accepts them for now.
+    /// Returns the key of the note on duplicates (`duplicates.rs`), if the index is unique and staged.
     pub(super) fn note_key(&self) -> Option<Vec<u8>> {
-        self.unique_field().filter(|_| self.is_staged).and_then(duplicates::note_key)
+        if !self.is_staged {
+            return None;
+        }
+        duplicates::note_key(self.unique_field()?)
     }
 
     /// Fails if the index refuses duplicates, and another row has the same field.
     pub(super) fn check_unique(&self, store: Store<'_>) -> Result<()> {
-        let Some(field) = self.unique_field().filter(|_| self.note_key().is_none()) else {
+        let Some(field) = self.unique_field() else { return Ok(()) };
+        if self.note_key().is_some() {
+            // A staged index accepts the duplicate, and keeps a note.
             return Ok(());
-        };
+        }
         let found = store.scan(field, &past(field.to_vec()), Order::Ascending, 1, 0)?;
         if found.iter().all(|(stored, _)| *stored == self.stored) {
             return Ok(());
@@ -87,31 +98,36 @@ impl IndexEntry {
         matches!(store.get(&self.stored), Ok(Some(_)))
     }
 
-    /// Adds the entry if the index lacks it. `key` shows the key of the row.
+    /// Adds the entry if the index lacks it. `show_row_key` is called for an error message.
     pub(super) fn fill<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
-        key: impl FnOnce() -> String,
+        show_row_key: impl FnOnce() -> String,
     ) -> Result<()> {
-        let mut filled = self.check_unique(cx.store());
-        if filled.is_ok() && !self.is_stored(cx.store()) {
-            filled = cx.store_mut().put(&self.stored, b"");
-        }
-        if let (Ok(()), Some(note)) = (&filled, self.note_key()) {
-            filled = duplicates::update_note(cx, &note);
-        }
-        filled.map_err(|error| {
+        self.add_if_missing(cx).map_err(|error| {
             let cause = match error.code() {
                 Error::NOT_UNIQUE => "two rows have the same field",
                 _ => "the field of a row is too long",
             };
+            let index = self.index;
+            let key = show_row_key();
             // Operators see only the first 200 characters, so the key comes last.
-            let (index, key) = (self.index, key());
             let message = format!(
-                "cannot fill the index {index}: {cause}. Change the index, or first the row {key}"
+                "cannot fill the index {index}: {cause}. Change the index, or first fix the row {key}"
             );
             Error::reserved(error.code(), message)
         })
+    }
+
+    fn add_if_missing<M: Module>(&self, cx: &mut Context<'_, M>) -> Result<()> {
+        self.check_unique(cx.store())?;
+        if !self.is_stored(cx.store()) {
+            cx.store_mut().put(&self.stored, b"")?;
+        }
+        if let Some(note) = self.note_key() {
+            duplicates::update_note(cx, &note)?;
+        }
+        Ok(())
     }
 }
 
@@ -197,8 +213,9 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 
     fn entry(&self, key: &[u8], value: &V) -> Option<IndexEntry> {
-        let mut stored = Name(self.name).key(&(self.field)(value)?);
-        let unique_bytes = self.is_unique.then_some(stored.len());
+        let field = (self.field)(value)?;
+        let mut stored = Name(self.name).key(&field);
+        let unique_bytes = if self.is_unique { Some(stored.len()) } else { None };
         stored.extend_from_slice(key);
         Some(IndexEntry { index: self.name, stored, unique_bytes, is_staged: self.is_staged })
     }
@@ -214,6 +231,7 @@ impl<I: Key, K: Key, V> TableIndex<K, V> for Index<I, K, V> {
     }
 }
 
+/// Skips the name and the field in the stored key of an entry. The rest is the key of the row.
 fn row_key<I: Key>(index: Name, stored: &[u8]) -> Option<&[u8]> {
     let mut rest = index.strip(stored)?;
     I::decode(&mut rest)?;

@@ -1,4 +1,5 @@
-//! The record of a table whose rows have versions, or whose staged indexes are being filled.
+//! The stored record of a table's background work (`table_background.rs`). Only a table with row
+//! versions, or with a staged index that is being filled, has one.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,17 +12,18 @@ use crate::store::{Name, Store};
 /// The name of a table follows this prefix in the key of its record.
 pub(super) const RECORDS: Name = Name("quorate.tables");
 
-/// Each activation writes this record anew. Reads of rows never depend on it.
+/// Each activation rewrites this record. Reads of rows never depend on it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct TableRecord {
     /// No row has an earlier version than this one.
     pub(super) oldest: u32,
+    /// The version in which rows are written.
     pub(super) newest: u32,
     /// The staged indexes that may still lack entries.
     pub(super) filling: Vec<String>,
     /// Number of rows that the background work has visited.
     pub(super) done: u64,
-    /// Number of rows that it has counted.
+    /// Number of rows that it has to visit, as far as it has counted them.
     pub(super) total: u64,
 }
 
@@ -31,7 +33,7 @@ impl TableRecord {
         stored.map(|stored| RECORDS.decode_value::<Self, Json>(&stored)).transpose()
     }
 
-    /// Stores the record, unless it has nothing to say.
+    /// Stores the record. Deletes it instead if all rows have version 1 and no index is being filled.
     pub(super) fn write<M: Module>(&self, cx: &mut Context<'_, M>, table: Name) -> Result<()> {
         if self.newest == 1 && self.filling.is_empty() {
             return Self::delete(cx, table);
@@ -46,6 +48,7 @@ impl TableRecord {
         Ok(())
     }
 
+    /// Returns true if some rows may still have an old version.
     pub(super) fn is_converting(&self) -> bool {
         self.oldest < self.newest
     }

@@ -1,5 +1,11 @@
-//! Makes the indexes of a table match its rows, when the module replaces another version. Staged indexes are left to
-//! `table_background.rs`.
+//! A table's part in a deployment: makes its indexes match its rows. The previous version of the
+//! module may have lacked an index, or computed its field differently.
+//!
+//! A *repair* first removes the *stale* entries, which no row has, and then adds the missing ones.
+//! Commands wait while it runs in the preparation of a deployment. So a large table is only sampled
+//! there, if the previous version had the same indexes. A timer then repairs it while commands run.
+//!
+//! This applies to *readable* indexes. The others are *staged*, and `table_background.rs` fills them.
 
 use std::time::Duration;
 
@@ -27,7 +33,7 @@ const SAMPLE: Budget = Budget::new(32 << 10);
 /// Prefix of the timer that compares a large table while commands run. The name of the table follows. The
 /// payload is the next stored key.
 const REPAIR_TIMER: &[u8] = b"\0repair\0";
-/// Least time that commands have for themselves between two such timers.
+/// Minimum time between two such timers, which is left to commands.
 const REPAIR_PAUSE: Duration = Duration::from_millis(10);
 
 impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
@@ -69,8 +75,9 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
             return Ok(None);
         }
         let table = self.entries.name();
-        // Stale entries go first, because they would make a field look taken.
+        // `from` belongs to the index, or to the table, at which the last step has stopped.
         let first = self.names().position(|name| name.strip(from).is_some()).unwrap_or(0);
+        // Stale entries go first, because they would make a unique field look taken.
         for index in self.readable_indexes().skip(first) {
             let next = visit(cx, Name(index.name()), from, budget, |cx, stored, value, budget| {
                 self.remove_if_stale(cx, index, stored, value, budget)
@@ -88,6 +95,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         })
     }
 
+    /// Deletes an index entry that no row has.
     pub(super) fn remove_if_stale<M: Module>(
         &self,
         cx: &mut Context<'_, M>,
@@ -96,6 +104,7 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         value: &[u8],
         budget: &mut Budget,
     ) -> Result<()> {
+        // An index entry has no value.
         if !value.is_empty() {
             return Err(name_is_taken(index.name()));
         }
@@ -119,20 +128,21 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         pairs.retain(|pair| {
             pair.iter().all(|entry| !self.is_stale(store, index, entry, &mut budget))
         });
-        let row = |entry: Vec<u8>| {
+        let show_row_key = |entry: Vec<u8>| {
             let key = index.row_key(&entry).unwrap_or_default();
             self.row_text(&[&self.entries.name().prefix(), key].concat())
         };
-        Ok(pairs.into_iter().map(|pair| pair.map(row)).collect())
+        Ok(pairs.into_iter().map(|pair| pair.map(show_row_key)).collect())
     }
 
-    /// Fails at once if the staging of an index has shown that it cannot be read yet.
+    /// Fails if an index that was staged cannot become readable: it has duplicates, or is still being
+    /// filled for a large table.
     fn check_staging(&self, store: Store<'_>, previous: &PreviousIndexes) -> Result<()> {
         for index in self.readable_indexes() {
             let name = index.name();
             if let Some([one, other]) = self.duplicate_rows(store, index)?.first() {
                 let message = format!(
-                    "cannot fill the index {name}: two rows have the same field. Change the index, or first the row {one} or {other}"
+                    "cannot fill the index {name}: two rows have the same field. Change the index, or first fix the row {one} or {other}"
                 );
                 return Err(Error::reserved(Error::NOT_UNIQUE, message));
             }
@@ -192,15 +202,39 @@ impl<K: Key, V, C: Codec<V>> Table<K, V, C> {
         value: &[u8],
         budget: &mut Budget,
     ) -> Option<&'static str> {
-        match self.indexes.iter().find(|index| Name(index.name()).strip(key).is_some()) {
-            Some(index) if index.is_staged() => None,
-            Some(index) => self.is_stale(store, *index, key, budget).then(|| index.name()),
-            None if !self.has_readable_indexes() => None,
-            None => {
-                let mut entries = self.index_entries(key, value).into_iter();
-                entries.find(|entry| !entry.is_stored(store)).map(|entry| entry.index)
-            }
+        let owner = self.indexes.iter().find(|index| Name(index.name()).strip(key).is_some());
+        if let Some(index) = owner {
+            let is_wrong = !index.is_staged() && self.is_stale(store, *index, key, budget);
+            return if is_wrong { Some(index.name()) } else { None };
         }
+        if !self.has_readable_indexes() {
+            return None;
+        }
+        let entries = self.index_entries(key, value);
+        let missing = entries.iter().find(|entry| !entry.is_stored(store))?;
+        Some(missing.index)
+    }
+
+    /// Runs a step of the repair from its timer.
+    fn on_repair_timer<M: Module>(&self, cx: &mut Context<'_, M>, from: &[u8]) -> Result<()> {
+        let mut budget = Budget::BACKGROUND;
+        if let Some(next) = self.repair(cx, from, &mut budget)? {
+            self.repair_later(cx, &next);
+        }
+        Ok(())
+    }
+
+    /// Runs a step of the background work. The repair of a large table follows its last step.
+    fn on_background_timer<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        payload: &[u8],
+    ) -> Result<()> {
+        let is_finished = self.background_step(cx, payload)?;
+        if is_finished && self.is_large(cx.store())? {
+            self.repair_later(cx, &[]);
+        }
+        Ok(())
     }
 
     fn repair_later<M: Module>(&self, cx: &mut Context<'_, M>, from: &[u8]) {
@@ -317,9 +351,9 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
         Err(Error::reserved(Error::MALFORMED_STATE, message))
     }
 
-    /// Only a changed function can make an index wrong that the previous version has kept, and only a
-    /// comparison of all rows can tell. Commands must not wait for that at each deployment. So for a large
-    /// table with matching samples, a timer compares the rows afterwards.
+    /// If the previous version has kept an index complete, it can be wrong only because its function
+    /// has changed. Only a comparison of all rows can tell, and commands must not wait for that at each
+    /// deployment. So for a large table with matching samples, a timer compares the rows afterwards.
     fn prepare(
         &self,
         cx: &mut Context<'_, M>,
@@ -355,19 +389,16 @@ impl<K: Key, V, C: Codec<V>, M: Module> Collection<M> for Table<K, V, C> {
     fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
         let is_own =
             |prefix| timer.key.strip_prefix(prefix) == Some(self.entries.name().0.as_bytes());
-        let next_to_compare = if is_own(REPAIR_TIMER) {
-            let mut budget = Budget::BACKGROUND;
-            self.repair(cx, timer.payload, &mut budget)
+        let result = if is_own(REPAIR_TIMER) {
+            self.on_repair_timer(cx, timer.payload)
         } else if is_own(BACKGROUND_TIMER) {
-            self.background_step(cx, timer.payload)
-                .and_then(|has_ended| Ok((has_ended && self.is_large(cx.store())?).then(Vec::new)))
+            self.on_background_timer(cx, timer.payload)
         } else {
             return Ok(false);
         };
-        if let Some(next) =
-            next_to_compare.inspect_err(|error| log!(cx, Level::Error, "{}", error.message()))?
-        {
-            self.repair_later(cx, &next);
+        if let Err(error) = result {
+            log!(cx, Level::Error, "{}", error.message());
+            return Err(error);
         }
         Ok(true)
     }

@@ -72,6 +72,7 @@ use crate::store::{Collection, EncodeKey, Key, Name, handle};
 /// ```
 pub struct Timers<K> {
     declaration: Declaration,
+    /// An earlier name, whose timers count as these.
     alias: Option<Name>,
     types: PhantomData<K>,
 }
@@ -122,7 +123,8 @@ impl<K: Key> Timers<K> {
     }
 
     fn assert_handled<M: Module>(&self, cx: &Context<'_, M>) {
-        let is_handled = M::__DEFINITION.is_some_and(|all| all.timers.contains(&self.declaration));
+        let is_handled =
+            M::__DEFINITION.is_some_and(|definition| definition.timers.contains(&self.declaration));
         let name = self.declaration.name.0;
         assert!(
             is_handled || !cx.needs_listed(),
@@ -173,6 +175,7 @@ impl<K: Key> Timers<K> {
             return Ok(None);
         };
         let key = name.decode_key(timer.key)?;
+        // The payload of a repeating timer is its interval, in microseconds.
         if !timer.payload.is_empty() {
             let interval = timer.payload.try_into().map(u64::from_be_bytes).map_err(|_| {
                 Error::malformed_state(

@@ -1,4 +1,9 @@
-//! Jobs whose worker is one function. The library takes the reports (docs/internals/module-abi.md, "Typed jobs").
+//! [`TypedJobs`]: jobs whose protocol the library handles, so that a worker is just a function from
+//! the payload to the result (docs/internals/module-abi.md, "Typed jobs").
+//!
+//! With plain [`Jobs`], the author writes the commands with which workers report. Here the library
+//! takes the reports (`work.rs`), and calls the author's `#[job_done]` or `#[job_failed]` function.
+//! Both kinds share `job_scheduler.rs`.
 
 use std::any::{Any, TypeId};
 use std::marker::PhantomData;
@@ -9,7 +14,6 @@ use schemars::SchemaGenerator;
 use serde::Deserialize;
 #[cfg(feature = "schema")]
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 use crate::codec::{Malformed, Raw, check_fields, check_numbers, from_json, to_json};
 use crate::context::{Context, ReadContext};
@@ -21,7 +25,7 @@ use crate::session::{Capabilities, SessionEnd, SessionId};
 use crate::store::activation::PreviousIndexes;
 use crate::store::atomic::atomically;
 use crate::store::declaration::Declaration;
-use crate::store::job_records::{JOB, JobRecords, KEY, RESULT, Worker};
+use crate::store::job_records::{JOB, JobRecords, KEY, RESULT, Removal, Worker};
 use crate::store::job_scheduler::{Delivery, JobScheduler};
 use crate::store::session_hooks::check_listed;
 use crate::store::stored::Stored;
@@ -71,8 +75,9 @@ pub struct TypedJobs<J, R = ()> {
     result: PhantomData<R>,
 }
 
-/// Typed jobs, as the exports of a module see them.
+/// [`TypedJobs`] without their type parameters, for the entry points of a module.
 pub trait JobsInterface<M: Module> {
+    /// Handles a worker's report.
     fn take_report(&self, cx: &mut Context<'_, M>, json: &[u8]) -> Result<()>;
 
     /// Returns the schemas of the payload and of the result.
@@ -85,13 +90,30 @@ pub trait JobsInterface<M: Module> {
 #[derive(Debug)]
 pub struct DoneJob {
     collection: &'static str,
+    /// A `(Job<J>, R)`, until the jobs with this name take it.
     values: Option<Box<dyn Any>>,
 }
 
-/// Returns the jobs that a command or request belongs to, and its content.
-pub(crate) fn untag<M: Module>(message: &[u8]) -> Option<(&dyn JobsInterface<M>, &[u8])> {
-    message.strip_prefix(work::TAG.as_bytes())?;
-    M::COLLECTIONS.iter().find_map(|it| it.typed_jobs().zip(work::content(it.name(), message)))
+/// An attempt or a report, without its tag.
+pub(crate) struct Untagged<'a, M: Module> {
+    /// The jobs that the tag names.
+    pub(crate) jobs: &'static dyn JobsInterface<M>,
+    pub(crate) content: &'a [u8],
+}
+
+/// Returns `None` unless a command or request belongs to typed jobs of this module.
+pub(crate) fn untag<M: Module>(message: &[u8]) -> Option<Untagged<'_, M>> {
+    if !message.starts_with(work::TAG.as_bytes()) {
+        return None;
+    }
+    for collection in M::COLLECTIONS {
+        if let Some(jobs) = collection.typed_jobs()
+            && let Some(content) = work::content(collection.name(), message)
+        {
+            return Some(Untagged { jobs, content });
+        }
+    }
+    None
 }
 
 impl<J, R> TypedJobs<J, R> {
@@ -106,7 +128,7 @@ impl<J, R> TypedJobs<J, R> {
             rest = tail;
         }
         assert!(rest.is_empty(), "name the jobs like \"welcome-mails\"");
-        let jobs = Jobs { records: JobRecords::new(Declaration::new(name), true) };
+        let jobs = Jobs { records: JobRecords::typed(Declaration::new(name)) };
         Self { jobs, worker: None, attempts: 10, lease_seconds: 60, result: PhantomData }
     }
 
@@ -157,7 +179,8 @@ impl<J, R> TypedJobs<J, R> {
         Map::declared(self.jobs.records.declaration)
     }
 
-    /// A job from a version with its own reports has no key at first.
+    /// Returns the idempotency key of a job, and generates it if there is none. A job that an earlier
+    /// version submitted to plain [`Jobs`] gets its key only when it is sent.
     fn ensure_key<M: Module>(&self, cx: &mut Context<'_, M>, id: u64) -> Result<String> {
         if let Some(key) = self.key(cx, id)? {
             return Ok(key);
@@ -165,7 +188,8 @@ impl<J, R> TypedJobs<J, R> {
         let mut random = [0; 16];
         cx.random().fill(&mut random);
         let key = format!("{:032x}", u128::from_be_bytes(random));
-        self.keys().insert(cx, &(KEY, id), &key).map(|()| key)
+        self.keys().insert(cx, &(KEY, id), &key)?;
+        Ok(key)
     }
 
     fn scheduler<'s, 'a, M: Module>(
@@ -185,12 +209,16 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         const { assert!(M::__DEFINITION.is_some(), "`TypedJobs` need `#[module]`") };
         check_listed::<M>(self.own_name());
         let id = self.totals(cx)?.submitted + 1;
-        let (attempts_left, lease_seconds) = (self.attempts, self.lease_seconds.max(1));
-        let job = Job::new(self.jobs.records.typed_capability(), payload);
-        let job = Job { id, attempts_left, lease_seconds, ..job };
+        let job = Job {
+            id,
+            attempts_left: self.attempts,
+            lease_seconds: self.lease_seconds.max(1),
+            ..Job::new(self.jobs.records.typed_capability(), payload)
+        };
         atomically(cx, |cx| self.scheduler(cx).assign_or_wait(job))?;
         // A restored backup must have the key, even if it is from before the first attempt.
-        self.ensure_key(cx, id).map(|_| id)
+        self.ensure_key(cx, id)?;
+        Ok(id)
     }
 
     /// Deletes a job in any state, and returns it. A worker that has the job can no longer finish it.
@@ -199,13 +227,17 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
     /// [`Error::MALFORMED_STATE`].
     pub fn cancel<M: Module>(&self, cx: &mut Context<'_, M>, id: u64) -> Result<Option<Job<J>>> {
         let Some(job) = self.get(cx, id)? else { return Ok(None) };
-        atomically(cx, |cx| self.scheduler(cx).delete(&job, false))?;
+        atomically(cx, |cx| self.scheduler(cx).delete(&job, Removal::Cancelled))?;
         Ok(Some(job))
     }
 
+    /// Takes the job and its result out of `done`, if they belong to these jobs.
     #[doc(hidden)]
     pub fn __done(&self, done: &mut DoneJob) -> Option<(Job<J>, R)> {
-        let values = done.values.take_if(|_| done.collection == self.own_name())?;
+        if done.collection != self.own_name() {
+            return None;
+        }
+        let values = done.values.take()?;
         values.downcast().ok().map(|values| *values)
     }
 
@@ -218,19 +250,73 @@ impl<J: Payload, R: Payload> TypedJobs<J, R> {
         }
         let json = work::content(self.own_name(), request)?;
         let payload = from_json(json).map(|Content { payload }| payload);
-        Some((from_json(json).ok()?, payload.map_err(JobError::from)))
+        let attempt: JobAttempt = from_json(json).ok()?;
+        Some((attempt, payload.map_err(JobError::from)))
     }
 
+    /// Returns the reports with which a worker ends an attempt.
     #[doc(hidden)]
     pub fn __reports(&self, job: u64, result: Result<R, JobError>) -> JobReports {
         let encode = |result| Ok(vec![serde_json::from_slice(&to_json(&result)?)?]);
         JobReports::new(self.own_name(), job, result.and_then(encode))
     }
 
+    /// Deletes a finished job, and calls the function with `#[job_done]`.
     fn complete<M: Module>(&self, cx: &mut Context<'_, M>, job: Job<J>, result: R) -> Result<()> {
-        self.scheduler(cx).delete(&job, true)?;
+        self.scheduler(cx).delete(&job, Removal::Finished)?;
         let values: Box<dyn Any> = Box::new((job, result));
         M::__job_done(cx, DoneJob { collection: self.own_name(), values: Some(values) })
+    }
+
+    /// Handles the report that the worker `session` has done a job.
+    fn take_result<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        session: SessionId,
+        job: Job<J>,
+        report: &Report,
+    ) -> Result<()> {
+        // A program or a webhook may answer although the module wants no result.
+        let wants_result = TypeId::of::<R>() != TypeId::of::<()>();
+        let json = match &report.result {
+            Some(json) if wants_result => json.get(),
+            _ => "null",
+        };
+        let result = read_result::<M, R>(json.as_bytes())
+            .map_err(|malformed| Error::malformed_payload("result", &malformed))?;
+        if !report.later {
+            return self.complete(cx, job, result);
+        }
+
+        // The function with `#[job_done]` has failed before. Keep the result for the job's timer.
+        let id = report.job;
+        let error = &report.error;
+        let name = self.own_name();
+        self.results().insert(cx, &(RESULT, id), &result)?;
+        log!(
+            cx,
+            Level::Error,
+            "{name}: the result of job {id} waits until the module takes it: {error}"
+        );
+        self.scheduler(cx).postpone(session, job, error)
+    }
+
+    /// Handles the report that an attempt of the worker `session` has failed.
+    fn take_failure<M: Module>(
+        &self,
+        cx: &mut Context<'_, M>,
+        session: SessionId,
+        mut job: Job<J>,
+        report: &Report,
+    ) -> Result<()> {
+        if report.outcome == Outcome::GivenUp {
+            job.attempts_left = 1;
+        }
+        if !report.later {
+            return self.scheduler(cx).fail(session, job, &report.error);
+        }
+        job.attempts_left = job.attempts_left.saturating_sub(1);
+        self.scheduler(cx).postpone(session, job, &report.error)
     }
 }
 
@@ -244,7 +330,8 @@ impl<J, R> Deref for TypedJobs<J, R> {
 
 impl<J: Payload, R, M: Module> Delivery<J, M> for TypedJobs<J, R> {
     fn send(&self, cx: &mut Context<'_, M>, worker: &Worker, job: Job<J>) -> Result<()> {
-        let (Job { id, attempt, lease_seconds, .. }, key) = (&job, self.ensure_key(cx, job.id)?);
+        let Job { id, attempt, lease_seconds, .. } = &job;
+        let key = self.ensure_key(cx, *id)?;
         let offer = if worker.offers.is_some() { r#""offer":true,"# } else { "" };
         let head = format!(
             r#"{{"id":{id},"key":"{key}","attempt":{attempt},"lease-seconds":{lease_seconds},{offer}"payload":"#
@@ -258,48 +345,23 @@ impl<J: Payload, R, M: Module> Delivery<J, M> for TypedJobs<J, R> {
 
 impl<J: Payload, R: Payload, M: Module> JobsInterface<M> for TypedJobs<J, R> {
     fn take_report(&self, cx: &mut Context<'_, M>, json: &[u8]) -> Result<()> {
-        let Report { job: id, outcome, result, error, later } =
+        let report: Report =
             from_json(json).map_err(|malformed| Error::malformed_payload("report", &malformed))?;
         let session = cx.require_session()?;
-        if outcome == Outcome::Ready {
+        if report.outcome == Outcome::Ready {
             return self.scheduler(cx).resume(session);
         }
-        let mut job = self.assigned(cx, id)?;
-        match outcome {
-            Outcome::Ready => unreachable!("this report is about no job"),
-            Outcome::Begun => return self.scheduler(cx).confirm(session, &job),
+        let job = self.assigned(cx, report.job)?;
+        match report.outcome {
+            Outcome::Ready => unreachable!("this report is not about a job"),
+            Outcome::Begun => self.scheduler(cx).confirm(session, &job),
             Outcome::Running => {
                 self.scheduler(cx).start_timer(&job);
-                return Ok(());
+                Ok(())
             }
-            Outcome::Done => {
-                // A program or a webhook may answer although the module wants no result.
-                let result = result.filter(|_| TypeId::of::<R>() != TypeId::of::<()>());
-                let json = result.as_deref().map_or("null", RawValue::get).as_bytes();
-                let result = read_result::<M, R>(json)
-                    .map_err(|malformed| Error::malformed_payload("result", &malformed))?;
-                if !later {
-                    return self.complete(cx, job, result);
-                }
-                self.results().insert(cx, &(RESULT, id), &result)?;
-                let name = self.own_name();
-                log!(
-                    cx,
-                    Level::Error,
-                    "{name}: the result of job {id} waits until the module takes it: {error}"
-                );
-            }
-            Outcome::Failed | Outcome::GivenUp => {
-                if outcome == Outcome::GivenUp {
-                    job.attempts_left = 1;
-                }
-                if !later {
-                    return self.scheduler(cx).fail(session, job, &error);
-                }
-                job.attempts_left = job.attempts_left.saturating_sub(1);
-            }
+            Outcome::Done => self.take_result(cx, session, job, &report),
+            Outcome::Failed | Outcome::GivenUp => self.take_failure(cx, session, job, &report),
         }
-        self.scheduler(cx).postpone(session, job, &error)
     }
 
     #[cfg(feature = "schema")]
@@ -366,7 +428,8 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
         }
         let mut own = capabilities.clone();
         own.retain(|key, _| key == WORK_ON || key == SLOTS_CAPABILITY);
-        self.scheduler(cx).begin(session, &own, capabilities.contains_key(CONFIRMS_CAPABILITY))
+        let confirms = capabilities.contains_key(CONFIRMS_CAPABILITY);
+        self.scheduler(cx).begin(session, &own, confirms)
     }
 
     fn end(&self, cx: &mut Context<'_, M>, session: SessionId, reason: SessionEnd) -> Result<bool> {
@@ -375,11 +438,13 @@ impl<J: Payload, R: Payload, M: Module> Collection<M> for TypedJobs<J, R> {
 
     fn timer(&self, cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Result<bool> {
         let timers = self.scheduler(cx).timers();
+        // A job with a kept result is not tried again. Its timer passes the result to the module.
         if let Some(id) = timers.fired(cx, timer)?
             && let Some(result) = self.results().get(cx, &(RESULT, id))?
             && let Some(job) = self.get(cx, id)?
         {
-            return self.complete(cx, job, result).map(|()| true);
+            self.complete(cx, job, result)?;
+            return Ok(true);
         }
         self.scheduler(cx).timer(timer)
     }

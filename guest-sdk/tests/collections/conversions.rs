@@ -40,7 +40,8 @@ impl Two {
     /// Returns the articles with their cents in order of the index, the whole stock, and the runs.
     #[query]
     fn contents(cx: &ReadContext) -> Result<Contents> {
-        let rows = PRICES.range_by(cx, &BY_CENTS, ..).map(|row| row.map(|(id, it)| (id, it.cents)));
+        let rows =
+            PRICES.range_by(cx, &BY_CENTS, ..).map(|row| row.map(|(id, price)| (id, price.cents)));
         let stock = STOCK.iter(cx).map(|entry| Ok(entry?.1)).sum::<Result<_>>()?;
         Ok((rows.collect::<Result<_>>()?, stock, RUNS.last(cx)?))
     }

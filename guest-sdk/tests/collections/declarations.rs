@@ -1,4 +1,5 @@
-//! Collections that are doubled or missing in a module's lists, keys of the author's types, and a changed `SessionMap`.
+//! Mistakes in a module's list of collections: a name that is used twice, or a handle that is not
+//! listed. The last test migrates a `SessionMap`, and gives it keys of the author's own types.
 
 use quorate_guest::prelude::*;
 use quorate_sim::{Failure, Sim};
@@ -16,6 +17,7 @@ const LIKE_AN_INDEX: Set<u8> = Set::new("by-size");
 const ALARMS: Timers<u64> = Timers::new("limits");
 const MAILS: TypedJobs<String, ()> = TypedJobs::new("limits");
 
+/// Defines a module without functions that lists these collections.
 macro_rules! listing {
     ($name:ident: $($collection:ident),*) => {
         struct $name;
@@ -30,6 +32,7 @@ listing!(Indexes: TWICE_INDEXED);
 listing!(SetAndIndex: SIZES, LIKE_AN_INDEX);
 listing!(TimersAndJobs: ALARMS, MAILS);
 
+/// A strict module, which must list each handle that it uses.
 struct Book;
 
 #[module(name = "book", collections(QUOTAS, SIZES, ALARMS, QUOTAS), dropped("given-up"), __strict)]
@@ -91,6 +94,7 @@ fn first_use_of_an_unlisted_handle_fails() {
     assert_eq!(sim.state(), before);
 }
 
+/// A module without `strict`. It may read an unlisted collection, but not write to it.
 struct OlderBook;
 
 #[module(name = "book", collections(QUOTAS))]
@@ -154,8 +158,9 @@ impl Hotel {
     #[query]
     fn guest(cx: &ReadContext, room: Room) -> Result<Option<(SessionId, String, bool)>> {
         let found = GUESTS.get(cx, &room)?;
-        Ok(found
-            .map(|(session, (seat, since))| (session, seat, since == Since::Text(TEXT.to_owned()))))
+        let Some((session, (seat, since))) = found else { return Ok(None) };
+        let is_still_text = since == Since::Text(TEXT.to_owned());
+        Ok(Some((session, seat, is_still_text)))
     }
 
     #[query]

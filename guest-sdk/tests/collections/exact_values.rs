@@ -1,4 +1,5 @@
-//! Values that are refused because they would change, and values that only look so.
+//! The library refuses a value that encoding would silently change, such as NaN or a rounded number.
+//! It accepts a value that only looks different afterwards, such as a negative zero.
 
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -59,13 +60,15 @@ impl Exact {
 
     #[query]
     fn notes(cx: &ReadContext, owner: u32, after: Option<String>) -> Result<Page<u32>> {
-        let page = NOTES.iter(cx).page_where(after.as_deref(), 5, |(_, it)| *it == owner)?;
+        let page =
+            NOTES.iter(cx).page_where(after.as_deref(), 5, |(_, author)| *author == owner)?;
         Ok(page.map(|(id, _)| id))
     }
 
     #[query(transparent)]
     fn echo(_: &ReadContext, value: (Value, Decimal, f64, u128)) -> Result<Value> {
-        Ok(format!("{} {} {:?} {}", value.0, value.1, value.2, value.3).into())
+        let (json, decimal, float, integer) = value;
+        Ok(format!("{json} {decimal} {float:?} {integer}").into())
     }
 
     #[query]
@@ -88,8 +91,8 @@ fn each_collection_refuses_what_it_could_not_read() {
             "cannot store a key in \"hashes\": it could not be read again",
         ]
     );
-    assert!(errors[2].contains("\"choices\": it would be read as another value"), "{errors:?}");
-    assert!(errors[3].contains("\"jobs\": it would be read as another value"), "{errors:?}");
+    assert!(errors[2].contains("\"choices\": it would be read as a different value"), "{errors:?}");
+    assert!(errors[3].contains("\"jobs\": it would be read as a different value"), "{errors:?}");
     assert_eq!(sim.state(), before);
 }
 
@@ -114,7 +117,7 @@ fn argument_that_would_be_rounded_is_refused() {
     let mut sim = Sim::native::<Exact>();
     let mut echo = |json: &str| {
         let answer = sim.query_bytes(format!(r#"{{"echo":[{json}]}}"#).as_bytes());
-        answer.map(|it| String::from_utf8(it).unwrap()).map_err(|failure| failure.to_string())
+        answer.map(|json| String::from_utf8(json).unwrap()).map_err(|failure| failure.to_string())
     };
     let exact = r#"18446744073709551615, "0.1234567890123456789012", 0.10000000000000001, 100000000000000000001"#;
     let expected = r#""18446744073709551615 0.1234567890123456789012 0.1 100000000000000000001""#;

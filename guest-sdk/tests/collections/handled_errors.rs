@@ -146,7 +146,8 @@ impl Tested {
 #[test]
 fn failed_call_leaves_no_write_request_or_timer() {
     let mut sim = Sim::native::<Tested>();
-    let (busy, free) = (sim.session(&[("busy", "1")]), sim.session(&[("free", "1")]));
+    let busy = sim.session(&[("busy", "1")]);
+    let free = sim.session(&[("free", "1")]);
     sim.by(busy).fill().unwrap();
     let before = sim.state();
     for (number, (code, _)) in CASES.iter().enumerate() {

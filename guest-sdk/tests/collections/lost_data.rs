@@ -1,4 +1,7 @@
-//! Upgrades that would lose data, and their remedies.
+//! A deployment is refused if the new module would lose stored data, and the refusal names a remedy.
+//!
+//! Most tests fill the version `First` of a module, and upgrade it to one of the other versions.
+//! Handles with the same stored name, such as `CARDS` and `TITLES`, read the same data as different types.
 
 use std::time::Duration;
 
@@ -181,7 +184,7 @@ fn filled() -> Sim<First> {
     sim
 }
 
-/// Returns the refusal, after which nothing has changed.
+/// Tries an upgrade to `N`, which must be refused without changing the data. Returns the message.
 fn refusal<M: Module, N: ExportedModule>(sim: Sim<M>) -> String {
     let before = sim.state();
     let Err(failed) = sim.upgrade_to::<N>(b"") else { panic!("the upgrade was accepted") };
@@ -189,7 +192,7 @@ fn refusal<M: Module, N: ExportedModule>(sim: Sim<M>) -> String {
     failed.why.to_string()
 }
 
-/// Returns the lines of a refusal without the remedies.
+/// Returns the changes that a refusal lists. After its heading, each has one line, and its remedy another.
 fn changes(refusal: &str) -> Vec<&str> {
     refusal.lines().skip(1).step_by(2).map(str::trim).collect()
 }
@@ -332,7 +335,9 @@ impl<M: Module> Module for Released<M> {
 impl<M: ExportedModule> ExportedModule for Released<M> {
     const MANIFEST: &'static [u8] = M::MANIFEST;
     const __RUN: fn(&dyn Host, Export, &[u8]) -> Vec<u8> = |host, export, input| {
-        let is_unknown = export == Export::Apply && input[53] >= 16;
+        const TAG_OFFSET: usize = 53;
+        let is_unknown = export == Export::Apply && input[TAG_OFFSET] >= 16;
+        // The byte 0 is a success without a response.
         if is_unknown { vec![0] } else { M::__RUN(host, export, input) }
     };
 }

@@ -1,4 +1,5 @@
-//! Deployments after which the same bytes would mean something else, and those that only move values.
+//! The check before a deployment must refuse a module that would read the same bytes as different
+//! values. It must accept a migration that only moves values to a different collection.
 
 use quorate_guest::Upgrade;
 use quorate_guest::native::ExportedModule;
@@ -17,7 +18,11 @@ macro_rules! version {
     };
 }
 
-/// Defines a module whose rows leave out these defaults.
+/// Defines a Rust module with one version of a book of accounts. Its parameters are the default plan,
+/// the default number of seats, the type of the balance, and when the plan is not written. Rows leave
+/// out default values, so a different default changes their meaning.
+///
+/// The inner module `upgraded` reads the same rows through an upgrade that changes nothing.
 macro_rules! defaults {
     ($module:ident, $plan:ident, $seats:literal, $balance:ty $(, $skip:meta)?) => {
         mod $module {
@@ -135,6 +140,7 @@ const PHONES: Map<u32, String> = Map::new("phones");
 const TAGS: Set<(u32, String)> = Set::new("tags");
 const FUNDS: Item<u64> = Item::new("funds");
 
+/// Versions that split a collection, and versions with a chain of migrations.
 mod books {
     use super::*;
 
@@ -214,6 +220,7 @@ fn migration_that_would_skip_another_is_refused_unless_it_goes_all_the_way() {
     assert_refused::<books::Euros>(sim, "write #[migrate_down(from = 3, to = 1)]");
 }
 
+/// Versions whose values are easy to confuse: small numbers that also occur as ids, an enum and a UUID.
 mod clinics {
     use super::*;
 
@@ -271,7 +278,7 @@ mod clinics {
         #[migrate(from = 1)]
         fn split(cx: &mut Context<Self>, step: MigrationStep<'_>) -> Result<MigrationProgress> {
             PATIENTS.migrate_step(cx, step, 1000, |cx, id, Patient { name, age, ward, plan, card }| {
-                let age = (step.argument != b"forget the age").then_some(age);
+                let age = if step.argument == b"forget the age" { None } else { Some(age) };
                 STAYS.insert(cx, &id, &Stay { patient: id, ward, age, plan, card })?;
                 PEOPLE.insert(cx, &id, &Person { name })
             })
@@ -290,7 +297,7 @@ fn number_has_not_moved_because_an_id_equals_it() {
 
 #[test]
 fn upgrade_that_ignores_an_enum_or_a_uuid_is_refused_although_it_adds_fields() {
-    for place in ["people.plan", "people.card"] {
-        assert_refused::<clinics::Forgetful>(Sim::native::<clinics::Whole>(), place);
+    for path in ["people.plan", "people.card"] {
+        assert_refused::<clinics::Forgetful>(Sim::native::<clinics::Whole>(), path);
     }
 }

@@ -1,4 +1,5 @@
-//! Random types, values and writes, beside a plain map.
+//! Writes random values of random types to the collections, and compares them with a plain map. The
+//! comparison runs inside a module, `model/module.rs`.
 //!
 //! `QUORATE_CASES` sets the number of cases, by default 300. `QUORATE_SEED` sets the seed of the first one.
 
@@ -6,6 +7,7 @@ mod module;
 
 use quorate_sim::{Checks, Sim};
 
+/// Reads a number from an environment variable.
 fn number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).map_or(default, |text| text.parse().unwrap())
 }

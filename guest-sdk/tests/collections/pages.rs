@@ -1,4 +1,5 @@
-//! Pages with a fixed end. `guest-js/tests/pages.test.ts` expects the same cursors.
+//! Pages with a fixed end, `until`, as live queries use them: while rows come and go, the pages must
+//! neither overlap nor leave a gap. `guest-js/tests/pages.test.ts` expects the same cursors.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,8 @@ impl Pages {
         after: Option<String>,
         until: Option<String>,
     ) -> Result<Page<u8>> {
-        let (after, until) = (after.as_deref(), until.as_deref());
+        let after = after.as_deref();
+        let until = until.as_deref();
         let page = match &*view {
             "up" => ROWS.iter(cx).page_until(after, 2, until),
             "down" => ROWS.iter(cx).descending().page_until(after, 2, until),
@@ -57,22 +59,29 @@ fn page_with_an_end_grows_to_twice_its_limit_and_is_then_split() {
 fn live_pages_have_neither_gaps_nor_repeats() {
     for view in ["up", "down", "odd"] {
         let mut sim = Sim::native::<Pages>();
-        let (mut model, mut ends, mut state) = (BTreeSet::new(), vec![None], 7_u64);
+        let mut model = BTreeSet::new();
+        // The end of each page that a client watches. The last page is open.
+        let mut ends = vec![None];
+        let mut random = 7_u64;
         for _ in 0..60 {
-            state = state * 48_271 % 0x7fff_ffff;
-            let id = (state % 32) as u8;
+            random = random * 48_271 % 0x7fff_ffff;
+            let id = (random % 32) as u8;
             sim.toggle(id).unwrap();
             if !model.remove(&id) {
                 model.insert(id);
             }
-            let (mut shown, mut after, mut at) = (Vec::new(), None, 0);
-            while at < ends.len() {
-                let page = sim.list(view, after, ends[at].clone()).unwrap();
-                if page.next != ends[at] {
-                    ends.insert(at, page.next.clone());
+            let mut shown = Vec::new();
+            let mut after = None;
+            let mut index = 0;
+            while index < ends.len() {
+                let page = sim.list(view, after, ends[index].clone()).unwrap();
+                if page.next != ends[index] {
+                    // The page has grown too large, and is split.
+                    ends.insert(index, page.next.clone());
                 }
                 shown.extend(page.items);
-                (after, at) = (page.next, at + 1);
+                after = page.next;
+                index += 1;
             }
             if view == "down" {
                 shown.reverse();

@@ -1,7 +1,12 @@
-//! Draws a stored type and a change of it. The upgrade is refused, or every old value reads as before.
+//! A random test of the check before a deployment: after any change of a stored type, the upgrade is
+//! refused, or every old value reads as before.
 //!
-//! A type is a chain of containers around one of the pairs in `changes!`. All of them are derived, so the cases
-//! have serde's own behaviour. `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of cases.
+//! A [`Case`] is one of the changes in `changes!`, such as a renamed field, inside a random chain of
+//! containers, the *layers*. Rust cannot create types at run time. So one type, [`Node`], plays them
+//! all: its `Deserialize` looks up the current case in a thread-local, and delegates to the derived
+//! code of the layer at its depth. The cases thus have serde's own behaviour.
+//!
+//! `QUORATE_SEED` sets the first seed, and `QUORATE_CASES` the number of cases.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -48,8 +53,12 @@ enum Side<Old, New> {
     New(New),
 }
 
-/// Each change has the old value for a number, says whether the new value equals it, and names the codecs with which
-/// it must be accepted.
+/// Defines the enums `Change` and `Leaf`, the changed value. Each line has these parts:
+///
+/// 1. the name of the change, and the old and the new type;
+/// 2. an old value, built from the number `n`;
+/// 3. whether the value `new`, which the new type has read, means the same;
+/// 4. the codecs with which the change is *easy*: the check must accept it.
 macro_rules! changes {
     ($n:ident, $new:ident; $($name:ident: $from:ty => $to:ty, $value:expr, $keeps:expr, $easy:expr;)*) => {
         #[derive(Debug, Clone, Copy)]
@@ -160,6 +169,7 @@ impl Node {
         }
     }
 
+    /// Returns the innermost value, or `None` if a layer was read as a different variant.
     fn leaf(self) -> Option<Leaf> {
         let inner = match self {
             Self::Leaf(leaf) => return Some(leaf),
@@ -169,26 +179,17 @@ impl Node {
             Self::Map(mut entries) => entries.pop_first()?.1,
             Self::Tuple(tuple) => tuple.1,
             Self::Flat(flat) => flat.holder.inner,
-            Self::Variant(it) => {
-                if let Variant::Full { inner } = *it {
-                    inner
-                } else {
-                    None?
-                }
+            Self::Variant(variant) => {
+                let Variant::Full { inner } = *variant else { return None };
+                inner
             }
-            Self::Tagged(it) => {
-                if let Tagged::Full { inner } = *it {
-                    inner
-                } else {
-                    None?
-                }
+            Self::Tagged(tagged) => {
+                let Tagged::Full { inner } = *tagged else { return None };
+                inner
             }
-            Self::Untagged(it) => {
-                if let Untagged::Full { inner } = *it {
-                    inner
-                } else {
-                    None?
-                }
+            Self::Untagged(untagged) => {
+                let Untagged::Full { inner } = *untagged else { return None };
+                inner
             }
         };
         inner.leaf()
@@ -197,7 +198,9 @@ impl Node {
 
 impl<'de> Deserialize<'de> for Node {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (case, depth) = (case(), DEPTH.replace(DEPTH.get() + 1));
+        let case = case();
+        let depth = DEPTH.get();
+        DEPTH.set(depth + 1);
         let node = match case.layers.get(depth) {
             None => case.change.read(IS_NEW.get(), from).map(Self::Leaf),
             Some(Layer::Holder) => Deserialize::deserialize(from).map(Self::Holder),
@@ -226,8 +229,12 @@ impl<'de, const NEW: bool> Deserialize<'de> for Root<NEW> {
     }
 }
 
-/// A key of the old or the new module: its bytes, and its decoded value as text.
-struct RowKey<const NEW: bool>(Vec<u8>, String);
+/// A key of the old or the new module. It decodes itself with the type that the case names.
+struct RowKey<const NEW: bool> {
+    bytes: Vec<u8>,
+    /// The decoded value, as `Debug` shows it.
+    text: String,
+}
 
 type ReadKey = fn(&mut &[u8]) -> Option<String>;
 
@@ -250,14 +257,16 @@ const KEY: &[u8] = b"abcdef\0\x01";
 
 impl<const NEW: bool> EncodeKey for RowKey<NEW> {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.extend(&self.0);
+        out.extend(&self.bytes);
     }
 }
 
 impl<const NEW: bool> Key for RowKey<NEW> {
     fn decode(encoded: &mut &[u8]) -> Option<Self> {
         let bytes = encoded.to_vec();
-        Some(Self(bytes, KEY_TYPES[case().keys[usize::from(NEW)]](encoded)?))
+        let key_type = if NEW { case().new_key } else { case().old_key };
+        let text = KEY_TYPES[key_type](encoded)?;
+        Some(Self { bytes, text })
     }
 }
 
@@ -267,8 +276,10 @@ struct Case {
     /// From the outside in.
     layers: Vec<Layer>,
     change: Change,
-    /// The positions of the old and the new type in [`KEY_TYPES`].
-    keys: [usize; 2],
+    /// The index of the old key type in [`KEY_TYPES`].
+    old_key: usize,
+    new_key: usize,
+    /// The `n` from which the old value is built.
     number: u32,
 }
 
@@ -291,20 +302,26 @@ impl Case {
             let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
             ((bits ^ (bits >> 31)) % bound as u64) as usize
         };
-        let (codec, change) = (["json", "postcard"][below(2)], CHANGES[below(CHANGES.len())]);
+        let codec = ["json", "postcard"][below(2)];
+        let change = CHANGES[below(CHANGES.len())];
         // Inside a type without a description, a timestamp and bytes are only their JSON.
-        let is_of_meaning = matches!(change, Change::ToTime | Change::FromTime | Change::ToBytes);
-        let mut unused = LAYERS[..if codec == "json" && !is_of_meaning { 9 } else { 6 }].to_vec();
+        let changes_meaning = matches!(change, Change::ToTime | Change::FromTime | Change::ToBytes);
+        let usable_layers = if codec == "json" && !changes_meaning { 9 } else { 6 };
+        let mut unused = LAYERS[..usable_layers].to_vec();
         let layers = (0..below(5)).map(|_| unused.remove(below(unused.len()))).collect();
-        let key = below(KEY_TYPES.len());
-        let keys = [key, if below(5) == 0 { below(KEY_TYPES.len()) } else { key }];
-        Self { codec, layers, change, keys, number: [0, 1, 7, 300, 70_000][below(5)] }
+        let old_key = below(KEY_TYPES.len());
+        let new_key = if below(5) == 0 { below(KEY_TYPES.len()) } else { old_key };
+        let number = [0, 1, 7, 300, 70_000][below(5)];
+        Self { codec, layers, change, old_key, new_key, number }
     }
 
+    /// Returns the value that the old module stores.
     fn value(&self) -> Root<false> {
-        Root(self.layers.iter().rev().fold(Node::Leaf(self.change.value(self.number)), Node::wrap))
+        let leaf = Node::Leaf(self.change.value(self.number));
+        Root(self.layers.iter().rev().fold(leaf, Node::wrap))
     }
 
+    /// Returns true if the new type can decode the old value at all.
     fn is_decodable(&self) -> bool {
         fn by<C: Codec<Root<false>> + Codec<Root<true>>>(value: &Root<false>) -> bool {
             <C as Codec<Root<true>>>::decode(&C::encode(value).unwrap()).is_ok()
@@ -324,7 +341,8 @@ struct Old;
 impl Old {
     #[command]
     fn write(cx: &mut Context<Self>) -> Result<()> {
-        let (case, key) = (case(), RowKey(KEY.to_vec(), String::new()));
+        let case = case();
+        let key = RowKey { bytes: KEY.to_vec(), text: String::new() };
         if case.codec == "json" {
             OLD_JSON.insert(cx, &key, &case.value())
         } else {
@@ -341,22 +359,23 @@ impl New {
     fn reads_as_before(cx: &ReadContext) -> Result<bool> {
         let case = case();
         let (key, value) = NEW_JSON.iter(cx).chain(NEW_POSTCARD.iter(cx)).next().unwrap()?;
-        let is_same_key = Some(key.1) == KEY_TYPES[case.keys[0]](&mut &*KEY);
-        Ok(is_same_key && value.0.leaf().is_some_and(|leaf| Change::keeps(&leaf, case.number)))
+        let is_same_key = Some(key.text) == KEY_TYPES[case.old_key](&mut &*KEY);
+        let is_same_value = value.0.leaf().is_some_and(|leaf| Change::keeps(&leaf, case.number));
+        Ok(is_same_key && is_same_value)
     }
 }
 
 #[test]
 fn upgrade_is_refused_or_keeps_every_value() {
     let number =
-        |name, default| std::env::var(name).map_or(default, |it| it.parse::<u64>().unwrap());
+        |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
     let first = number("QUORATE_SEED", 0);
     for seed in (0..number("QUORATE_CASES", 1000)).map(|at| first.wrapping_add(at)) {
         let case = Case::draw(seed);
         CASE.set(Some(case.clone()));
         let context = format!("QUORATE_SEED={seed} QUORATE_CASES=1: {case:?}");
         let is_easy =
-            case.change.easy_codecs().contains(&case.codec) && case.keys[0] == case.keys[1];
+            case.change.easy_codecs().contains(&case.codec) && case.old_key == case.new_key;
         // The simulator panics at a value that cannot be decoded (data_check.rs).
         if !case.is_decodable() {
             assert!(!is_easy, "{context}");

@@ -1,5 +1,8 @@
-//! Changes of a table that need no pause, and the mistakes in them. `tests/cluster/typescript/row_upgrades.rs` compares
-//! random histories with a model.
+//! Upgrades of rows and staged indexes, which change a table while commands run, and the mistakes that
+//! an author can make with them. `tests/cluster/typescript/row_upgrades.rs` compares random histories
+//! with a model.
+//!
+//! Each test starts with the version `InEuros` of a module, and deploys other versions over it.
 
 use std::time::Duration;
 
@@ -177,7 +180,7 @@ fn second_deployment_waits_for_the_staged_index_and_names_its_duplicates() {
     assert!(sim.read_too_early().unwrap_err().to_string().contains("is staged"));
     sim.set_cents(9, 700).unwrap();
     let failed = sim.upgrade_to::<Indexed>(b"").unwrap_err();
-    assert!(failed.why.to_string().contains("first the row 7 or 9"), "{}", failed.why);
+    assert!(failed.why.to_string().contains("first fix the row 7 or 9"), "{}", failed.why);
 
     let mut sim = failed.sim;
     sim.set_cents(9, 701).unwrap();

@@ -1,4 +1,5 @@
-//! `insert_next` and `patch`. `guest-js/tests/rows.test.ts` expects the same ids.
+//! `Table::insert_next`, which numbers new rows, and `Table::patch`, which changes one.
+//! `guest-js/tests/rows.test.ts` expects the same ids.
 
 use quorate_guest::prelude::*;
 use quorate_sim::Sim;
@@ -13,6 +14,7 @@ struct Board;
 impl Board {
     #[command]
     fn add(cx: &mut Context<Self>, title: String) -> Result<u64> {
+        // The command succeeds with the error's code, so that the host does not undo any writes.
         Ok(CARDS.insert_next(cx, &IDS, &title).unwrap_or_else(|error| error.code().into()))
     }
 
@@ -35,10 +37,9 @@ impl Board {
 #[test]
 fn insert_next_never_overwrites_a_row() {
     let mut sim = Sim::native::<Board>();
-    assert_eq!(
-        [sim.add("a"), sim.add("a"), sim.add("b")],
-        [1, Error::NOT_UNIQUE.into(), 2].map(Ok)
-    );
+    assert_eq!(sim.add("a"), Ok(1));
+    assert_eq!(sim.add("a"), Ok(u64::from(Error::NOT_UNIQUE)));
+    assert_eq!(sim.add("b"), Ok(2));
     sim.put(3).unwrap();
     sim.put(7).unwrap();
     assert_eq!(sim.add("c"), Ok(8));

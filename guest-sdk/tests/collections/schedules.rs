@@ -1,4 +1,5 @@
-//! Schedules. `guest-js/tests/schedules.test.ts` checks the same list of cases.
+//! Functions with `#[schedule]`: the times of cron expressions, and what deployments do to a schedule.
+//! `guest-js/tests/schedules.test.ts` checks the same list of cases.
 
 #[path = "../../macros/src/cron.rs"]
 mod cron;
@@ -15,7 +16,9 @@ const RUNS: Item<Vec<(u64, u64)>> = Item::new("runs");
 
 #[derive(Deserialize)]
 struct Cases {
+    /// Each list has an expression, a start time, and the next times at which it is due.
     times: Vec<Vec<String>>,
+    /// Invalid expressions, each with its message.
     errors: Vec<(String, String)>,
 }
 
@@ -42,6 +45,7 @@ fn hour(time: Timestamp) -> u64 {
     time.as_micros() / 1_000_000 / HOUR
 }
 
+/// Defines a version of the module with this schedule. Its function records each run, or fails.
 macro_rules! version {
     ($name:ident, $expression:literal, fails: $fails:literal) => {
         struct $name;

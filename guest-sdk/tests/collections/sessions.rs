@@ -90,7 +90,8 @@ fn sessions_are_found_by_capability_until_they_end() {
 #[test]
 fn key_belongs_to_one_session_until_it_ends() {
     let mut sim = Sim::native::<Tested>();
-    let (ann, bob) = (sim.session(&[]), sim.session(&[]));
+    let ann = sim.session(&[]);
+    let bob = sim.session(&[]);
     assert_eq!(sim.call(ann, Command::Lock(7)), Ok(true));
     assert_eq!(sim.call(ann, Command::Lock(7)), Ok(true));
     assert_eq!(sim.call(bob, Command::Lock(7)), Ok(false));
@@ -107,7 +108,8 @@ fn key_belongs_to_one_session_until_it_ends() {
 #[test]
 fn many_subscriptions_end_in_several_operations() {
     let mut sim = Sim::native::<Tested>();
-    let (ann, bob) = (sim.session(&[]), sim.session(&[]));
+    let ann = sim.session(&[]);
+    let bob = sim.session(&[]);
     sim.call(ann, Command::Subscribe(1)).unwrap();
     let before = sim.state();
     let cid = sim.session(&[]);

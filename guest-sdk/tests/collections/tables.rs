@@ -176,7 +176,7 @@ fn changed_index_of_a_large_table_is_right_at_once() {
     assert!(sim.state() == written_by::<Indexed>(&writes[..2]).state(), "a version without it");
 
     write(&mut sim, &writes[2]);
-    assert!(refusal::<_, Unique>(sim).contains("first the row 501"), "unique");
+    assert!(refusal::<_, Unique>(sim).contains("first fix the row 501"), "unique");
 }
 
 #[test]

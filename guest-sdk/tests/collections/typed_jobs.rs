@@ -1,4 +1,5 @@
-//! Jobs whose worker is one function. `guest-js/tests/modules/payments.ts` is the same module in TypeScript.
+//! `TypedJobs`: attempts, reports, offers, and results that the module cannot take at once.
+//! `guest-js/tests/modules/payments.ts` is the same module in TypeScript.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,8 +22,10 @@ const CHARGES: TypedJobs<Charge, Paid> =
     TypedJobs::new("charges").worker("billing").attempts(2).lease_seconds(3);
 const MAILS: TypedJobs<String> = TypedJobs::new("mails");
 const OUTCOMES: Map<u64, String> = Map::new("outcomes");
+/// Makes the functions for finished jobs fail: `refusal` or `trap`.
 const FAULT: Item<String> = Item::new("fault");
 
+/// A little more than the longest backoff.
 const MINUTE: Duration = Duration::from_secs(61);
 const DONE: &[u8] =
     br#"{"quorate.jobs.charges":{"job":1,"outcome":"done","result":{"receipt":"r"}}}"#;
@@ -62,6 +65,7 @@ impl Payments {
     }
 }
 
+/// Appends to the outcome of a job, so that a second call would show. Then fails if [`FAULT`] says so.
 fn record(cx: &mut Context<Payments>, id: u64, outcome: &str) -> Result<()> {
     let all = OUTCOMES.get(cx, &id)?.unwrap_or_default() + outcome;
     OUTCOMES.insert(cx, &id, &all)?;
@@ -169,7 +173,8 @@ fn kept_result_has_the_bytes_of_the_library_for_typescript() {
 fn only_the_worker_of_a_job_can_report_and_only_once() {
     let mut sim = with_charge();
     assert!(sim.try_session(&[("work-on", "charges"), ("quorate.client", "shop")]).is_err());
-    let (worker, other) = (sim.session(&[("work-on", "charges")]), sim.session(&[]));
+    let worker = sim.session(&[("work-on", "charges")]);
+    let other = sim.session(&[]);
     assert!(sim.machine().command_as(&"ann".into(), DONE).unwrap().unwrap_err().is_forbidden());
     assert_eq!(sim.call_bytes(other, DONE).unwrap_err().code(), Some(Error::NOT_ASSIGNED));
     let wrong = br#"{"quorate.jobs.charges":{"job":1,"outcome":"done","result":5,"later":true}}"#;

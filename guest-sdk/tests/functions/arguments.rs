@@ -1,4 +1,5 @@
-//! An argument arrives as it was sent, or is refused.
+//! An argument arrives as it was sent, or is refused. A strict module refuses unknown fields, and tells
+//! null from absence. An older module, without `strict`, must keep its lenient behaviour.
 
 use std::collections::BTreeMap;
 
@@ -26,6 +27,7 @@ enum Line {
     Book { title: String, due: Option<Timestamp> },
 }
 
+/// Defines a module whose commands show the arguments that they have received.
 macro_rules! desk {
     ($name:ident $(, $option:ident)?) => {
         struct $name;

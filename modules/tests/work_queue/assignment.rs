@@ -48,7 +48,9 @@ fn job_goes_to_a_worker_with_its_capability(start: Start) {
 
 fn the_least_loaded_worker_is_next_and_of_equals_the_one_that_waited_longest(start: Start) {
     let mut rig = Rig::new(start);
-    let (a, b, c) = (rig.worker(3), rig.worker(3), rig.worker(2));
+    let a = rig.worker(3);
+    let b = rig.worker(3);
+    let c = rig.worker(2);
     let jobs: Vec<_> = (0..6).map(|n| rig.submit(&n.to_string())).collect();
     assert_eq!(rig.requests(a), [(1, 1), (4, 1)]);
     assert_eq!(rig.requests(b), [(2, 1), (5, 1)]);
@@ -86,7 +88,8 @@ fn jobs_of_an_ended_session_go_to_another_worker_or_wait(start: Start) {
     for end in [End::Expired, End::ClosedByClient] {
         let mut rig = Rig::new(start);
         let a = rig.worker(2);
-        let (first, second) = (rig.submit("1"), rig.submit("2"));
+        let first = rig.submit("1");
+        let second = rig.submit("2");
         let b = rig.worker(1);
         rig.sim.end(a, end);
         assert_eq!(rig.requests(b), [(1, 2)]);
@@ -102,7 +105,8 @@ fn jobs_of_a_session_closed_as_too_slow_go_to_another_worker(start: Start) {
     let mut rig = Rig::new(start);
     rig.sim.set_limits(|limits| limits.outbox_requests_max = 2);
     let a = rig.worker(3);
-    let (first, second) = (rig.submit("1"), rig.submit("2"));
+    let first = rig.submit("1");
+    let second = rig.submit("2");
     let b = rig.worker(1);
     rig.submit("keeps b busy");
     let third = rig.submit("is one too many for a");

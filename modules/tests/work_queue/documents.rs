@@ -6,7 +6,9 @@ use quorate_module_work_queue::{Command, Query, Response};
 #[test]
 fn documented_payloads_are_valid() {
     let text = include_str!("../../../docs/call/work-queue.md");
-    let (mut commands, mut queries, mut requests) = (0, 0, 0);
+    let mut commands = 0;
+    let mut queries = 0;
+    let mut requests = 0;
     for line in text.lines() {
         let mut quoted = line.split('`').skip(1).step_by(2);
         let Some(first) = quoted.next() else {

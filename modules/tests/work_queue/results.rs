@@ -55,7 +55,8 @@ fn only_the_worker_of_a_job_can_report(start: Start) {
 fn cancelled_job_is_not_assigned_again(start: Start) {
     let mut rig = Rig::new(start);
     let a = rig.worker(1);
-    let (running, waiting) = (rig.submit("1"), rig.submit("2"));
+    let running = rig.submit("1");
+    let waiting = rig.submit("2");
     let next = rig.submit("3");
     for job in [waiting, running] {
         let cancel = Command::Cancel { job };

@@ -8,7 +8,7 @@ use quorate_guest::prelude::*;
 use quorate_guest::{EncodeKey, Order};
 use serde_json::{Value, json};
 
-/// The generator splitmix64.
+/// Draws random values, with the generator splitmix64. It prefers values at the edges of their types.
 struct Draw(u64);
 
 impl Draw {
@@ -38,7 +38,8 @@ impl Draw {
     }
 
     fn float(&mut self) -> f64 {
-        let (any, price) = (f64::from_bits(self.bits()), self.price());
+        let any = f64::from_bits(self.bits());
+        let price = self.price();
         let edge = self.pick([-0.0, 1.0, 1e20, 5e-324, f64::MAX, f64::NAN, f64::NEG_INFINITY]);
         self.pick([any, price, edge])
     }
@@ -60,9 +61,12 @@ impl Draw {
     /// Returns a value of the type with this number. The number also decides the types of its parts.
     fn value(&mut self, ty: u64, depth: u32) -> Any {
         let mut types = Draw(ty);
-        let (kind, first, second) =
-            (types.below(if depth < 3 { 24 } else { 16 }), types.bits(), types.bits());
-        let (byte, length) = (self.bits() as u8, self.below(3));
+        // The kinds from 16 on are containers.
+        let kind = types.below(if depth < 3 { 24 } else { 16 });
+        let first = types.bits();
+        let second = types.bits();
+        let byte = self.bits() as u8;
+        let length = self.below(3);
         match kind {
             0 => Any::F64(self.float()),
             1 => Any::F32(f32::from_bits(self.bits() as u32)),
@@ -82,10 +86,13 @@ impl Draw {
             }
             10 => {
                 let levels = self.pick([60, 101, 125, 130]);
-                Any::Deep(levels, (0..levels).fold(Value::Null, |it, _| Value::Array(vec![it])))
+                let nested = (0..levels).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
+                Any::Deep(levels, nested)
             }
             11 => {
-                let (wide, price, text) = (self.wide(), self.price(), self.text());
+                let wide = self.wide();
+                let price = self.price();
+                let text = self.text();
                 Any::Untagged(self.pick([
                     Untagged::Small(byte),
                     Untagged::Large(wide as u64),
@@ -213,12 +220,15 @@ const BY_PRICE: Index<u64, RowKey, Row> = Index::new("by-price", |row| Some(row.
 const BY_LOSSY: Index<(u8, DateTime<Utc>), RowKey, Row> =
     Index::new("by-lossy", |row| Some((row.cached, row.time)));
 
-/// The collections of one case. `Debug` shows all digits of a float, so it serves to compare values.
+/// One random case: a table and an item with the codec `C`, and what they should contain. Values are
+/// compared by `Debug`, which shows all digits of a float.
 struct Case<C> {
     table: Table<RowKey, Row, C>,
     has_indexes: bool,
     is_json: bool,
+    /// The expected rows of the table.
     rows: BTreeMap<RowKey, Row>,
+    /// The expected value of the item `LAST`.
     last: Option<Any>,
 }
 
@@ -233,12 +243,15 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
         let mut case = Self { table, has_indexes, is_json, rows: BTreeMap::new(), last: None };
         let types = [draw.bits(), draw.bits()];
         for _ in 0..12 {
-            let (key, ty) = (draw.key(), draw.pick(types));
+            let key = draw.key();
+            let ty = draw.pick(types);
             if draw.below(5) == 0 {
                 case.table.remove(cx, &key)?;
                 case.rows.remove(&key);
             } else {
-                let (name, price, time) = (draw.text(), draw.price(), draw.time());
+                let name = draw.text();
+                let price = draw.price();
+                let time = draw.time();
                 let cached = draw.below(3) as u8;
                 case.write(cx, &key, &Row { name, price, cached, time, value: draw.value(ty, 0) });
             }
@@ -256,8 +269,9 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
         Ok(())
     }
 
+    /// Writes a row and its value, and expects exactly the errors that the rules predict.
     fn write(&mut self, cx: &mut Context<Model>, key: &RowKey, row: &Row) {
-        let unfit = (!row.value.is_kept(self.is_json)).then_some(Error::NOT_ENCODABLE);
+        let unfit = if row.value.is_kept(self.is_json) { None } else { Some(Error::NOT_ENCODABLE) };
         let set = Self::LAST.set(cx, &row.value);
         assert_eq!(set.as_ref().err().map(Error::code), unfit, "{:?}: {set:?}", row.value);
         if set.is_ok() {
@@ -266,7 +280,7 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
         let mut others = self.rows.iter().filter(|(other, _)| *other != key);
         let is_taken = self.has_indexes
             && others.any(|(_, other)| other.unique_name().as_ref() == Some(&row.name));
-        let expected = unfit.or_else(|| is_taken.then_some(Error::NOT_UNIQUE));
+        let expected = if unfit.is_none() && is_taken { Some(Error::NOT_UNIQUE) } else { unfit };
         let inserted = self.table.insert(cx, key, row);
         assert_eq!(inserted.as_ref().err().map(Error::code), expected, "{row:?}: {inserted:?}");
         if inserted.is_ok() {
@@ -281,43 +295,55 @@ impl<C: Codec<Row> + Codec<Any> + CodecName> Case<C> {
             if is_json { json() } else { postcard::to_allocvec(value).expect("it is kept") }
         }
         let mut store = BTreeMap::new();
-        store.extend(self.last.iter().map(|last| (b"last\0".to_vec(), encode(last, self.is_json))));
+        if let Some(last) = &self.last {
+            store.insert(b"last\0".to_vec(), encode(last, self.is_json));
+        }
         for (key, row) in &self.rows {
             store.insert(stored_key("rows", key), encode(row, self.is_json));
-            let entries = [
-                row.unique_name().map(|name| stored_key("by-name", &(name, key))),
-                Some(stored_key("by-price", &(row.price.to_bits(), key))),
-                Some(stored_key("by-lossy", &(row.cached, row.time, key))),
-            ];
-            let entries = entries.into_iter().flatten().filter(|_| self.has_indexes);
-            store.extend(entries.map(|entry| (entry, Vec::new())));
+            if !self.has_indexes {
+                continue;
+            }
+            if let Some(name) = row.unique_name() {
+                store.insert(stored_key("by-name", &(name, key)), Vec::new());
+            }
+            store.insert(stored_key("by-price", &(row.price.to_bits(), key)), Vec::new());
+            store.insert(stored_key("by-lossy", &(row.cached, row.time, key)), Vec::new());
         }
         store
     }
 
     /// Reads some rows by their price, in pages. Each cursor must be that of the last row on its page.
     fn check_pages(&self, cx: &ReadContext, draw: &mut Draw) -> Result<()> {
-        let (hidden, limit) = (draw.key().0, 1 + draw.below(3) as usize);
+        // The filter hides the rows whose key begins with this number.
+        let (hidden, _) = draw.key();
+        let limit = 1 + draw.below(3) as usize;
         let mut expected: Vec<_> = self.rows.iter().filter(|(key, _)| key.0 != hidden).collect();
         expected.sort_by_key(|(_, row)| row.price.to_bits());
-        let (mut rest, mut after) = (&expected[..], None);
+        let mut rest = &expected[..];
+        let mut after: Option<String> = None;
         loop {
             let rows = self.table.range_by(cx, &BY_PRICE, ..);
             let page =
                 rows.page_where(after.as_deref(), limit as u32, |(key, _)| key.0 != hidden)?;
-            let items;
-            (items, rest) = rest.split_at(limit.min(rest.len()));
+            let (items, later) = rest.split_at(limit.min(rest.len()));
             assert_eq!(format!("{:?}", page.items), format!("{items:?}"));
-            after = items.last().filter(|_| !rest.is_empty()).map(|(key, row)| {
-                let position = stored_key("", &(row.price.to_bits(), key));
-                position[1..].iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}"))
-            });
-            assert_eq!(page.next, after);
-            if after.is_none() {
+            if later.is_empty() {
+                assert_eq!(page.next, None);
                 return Ok(());
             }
+            let (key, row) = items[limit - 1];
+            assert_eq!(page.next, Some(cursor(&(row.price.to_bits(), key))));
+            after = page.next;
+            rest = later;
         }
     }
+}
+
+/// Returns the cursor of a page that ends at this key: its encoding, in hexadecimal.
+fn cursor(key: &impl EncodeKey) -> String {
+    let mut encoded = Vec::new();
+    key.encode(&mut encoded);
+    encoded.iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}"))
 }
 
 fn stored_key(collection: &str, key: &impl EncodeKey) -> Vec<u8> {

@@ -63,8 +63,9 @@ impl Bank {
     #[command(key = from)]
     fn transfer(cx: &mut Context<Self>, from: String, to: String, amount: u64) -> Result<u64> {
         let available = Self::balance(cx, from.clone())?;
-        let rest = available.checked_sub(amount);
-        BALANCES.insert(cx, &from, &rest.ok_or(BankError::InsufficientFunds { available })?)?;
+        let rest =
+            available.checked_sub(amount).ok_or(BankError::InsufficientFunds { available })?;
+        BALANCES.insert(cx, &from, &rest)?;
         TOTAL.set(cx, &(Self::total(cx)? - amount))?;
         let credit = Credit { from: from.clone(), to, amount };
         if cx.owns(&credit.to)? {
@@ -99,9 +100,11 @@ impl Bank {
     }
 }
 
+/// Adds money to an account and to the total. Returns the new balance.
 fn add(cx: &mut Context<Bank>, account: String, amount: u64) -> Result<u64> {
     // No balance is larger than the total, so this check covers both.
-    TOTAL.set(cx, &Bank::total(cx)?.checked_add(amount).ok_or(BankError::TooLarge)?)?;
+    let total = Bank::total(cx)?.checked_add(amount).ok_or(BankError::TooLarge)?;
+    TOTAL.set(cx, &total)?;
     let balance = Bank::balance(cx, account.clone())? + amount;
     BALANCES.insert(cx, &account, &balance)?;
     Ok(balance)
