@@ -148,7 +148,7 @@ export function setPlace(place: Place): void {
   const { service, partition, count } = place;
   if (!isName(service) || partition < 1 || partition > count || count > PARTITIONS_MAX) {
     throw wrongPlace(
-      `a place needs a name of a-z, 0-9, - and _, and one of at most ${PARTITIONS_MAX} partitions`,
+      `a place needs a service name of a-z, 0-9, - and _, and a valid partition number out of at most ${PARTITIONS_MAX} partitions`,
     );
   }
   const stored = storedPlace();

@@ -7,6 +7,8 @@ mod call;
 mod caller;
 pub(crate) mod checks;
 mod null;
+#[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
+mod null_probes;
 #[cfg(feature = "schema")]
 pub(crate) mod schema;
 mod value;

@@ -77,7 +77,7 @@ export abstract class JobScheduler<J> implements Collection {
   confirm(job: Job<J>): void {
     this.updateWorker(fromUuid(job.worker as string), (worker) => {
       if (!takeOffer(worker, job.id))
-        throw new Refusal(Refusal.NOT_ASSIGNED, `job ${job.id} has begun already`);
+        throw new Refusal(Refusal.NOT_ASSIGNED, `job ${job.id} has already begun`);
       this.startTimer(job);
     });
   }

@@ -319,6 +319,6 @@ function cannotFill(index: string, code: number, row: string): Refusal {
   // Operators see only the first 200 characters, so the key comes last.
   return new Refusal(
     code,
-    `cannot fill the index ${index}: ${cause}. Change the index, or first the row ${row}`,
+    `cannot fill the index ${index}: ${cause}. Change the index, or first fix the row ${row}`,
   );
 }

@@ -4,7 +4,7 @@
 // that changes the value least, by the distance of fit.ts. A write fails if the value would not read back the same.
 
 import { DROPPED, fit } from "./fit.ts";
-import { BAD, type Bad, lastMismatch, type Mismatch, mismatch, restore } from "./mismatch.ts";
+import { BAD, type Bad, lastMismatch, type Mismatch, mismatch, NO_SUCH_FIELD, restore } from "./mismatch.ts";
 import { hasFields } from "./object.ts";
 import { OTHER, unionShape } from "./shape.ts";
 import { type AnyType, type Infer, reparsed, Type } from "./type.ts";
@@ -121,11 +121,25 @@ function inOrderOfFit(variants: AnyType[], value: object): AnyType[] {
 /** Reports the mismatch inside the variant that was probably meant, or else what all variants expect. */
 function explain(mismatches: Mismatch[], value: unknown): Bad {
   const inner = mismatches.filter(({ path }) => path !== "");
-  const meant = inner.find(({ isTag }) => !isTag);
-  if (meant) return restore(meant);
+  const candidates = inner.filter(({ isTag }) => !isTag);
+  if (candidates.length > 0) return explainCandidates(candidates, value);
   // No tag has matched, or the value has the wrong type as a whole.
   const first = inner[0];
   const alike = mismatches.filter(({ path }) => path === (first?.path ?? ""));
   const expected = [...new Set(alike.map((failure) => failure.expected))].join(" or ");
   return first ? restore({ ...first, expected }) : mismatch(expected, value);
+}
+
+/** Reports the first mismatch, unless it calls a field unknown that another variant knows. */
+function explainCandidates(candidates: Mismatch[], value: unknown): Bad {
+  const first = candidates[0] as Mismatch;
+  if (first.expected !== NO_SUCH_FIELD) return restore(first);
+  const ofKnownField = candidates.find(
+    ({ path, expected }) => path === first.path && expected !== NO_SUCH_FIELD,
+  );
+  if (ofKnownField) return restore(ofKnownField);
+  const isDisputed = candidates.some(
+    ({ path, expected }) => path !== first.path && expected === NO_SUCH_FIELD,
+  );
+  return isDisputed ? mismatch("the fields of one variant", value) : restore(first);
 }

@@ -5,6 +5,7 @@ import { type Context, item, type Json, jobs, map, type Type, t, table } from "q
 import { host } from "quorate/runtime";
 import { BAD } from "quorate/types/mismatch";
 import type { AnyType } from "quorate/types/type";
+import { project } from "quorate/types/unknown-fields";
 import { expect, expectError, record, throughStore } from "./checks.ts";
 
 const read = (type: AnyType, json: string) => type.read(host.fromJson(json));
@@ -60,7 +61,13 @@ export const examples: Record<string, (cx: Context) => void> = {
     ];
     for (const [type, value] of cases) expect(throughStore(cx, type, value), value);
     const Tagged = t.union(t.object({ kind: t.literal("a") }), t.object({ kind: t.literal("b"), x: t.u8() }));
-    expect(throughStore(cx, Tagged, { kind: "a", x: 1 }), { kind: "a" });
+    expectError(() => throughStore(cx, Tagged, { kind: "a", x: 1 }), /unknown field `x`/);
+    project.isStrict = false;
+    try {
+      expect(throughStore(cx, Tagged, { kind: "a", x: 1 }), { kind: "a" });
+    } finally {
+      project.isStrict = true;
+    }
   },
 
   "numbers are read as their writer meant them"(cx) {

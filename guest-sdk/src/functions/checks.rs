@@ -18,24 +18,12 @@ pub(crate) fn check_module<M: Module>() -> Result<()> {
 }
 
 /// Fails if an argument has an `Option<Option<T>>` in which serde would read null as absence.
-///
-/// It searches the JSON description of each parameter's type (`store/stored_type.rs`).
 #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
 fn check_nulls(function: &super::Function) -> Result<()> {
-    const OPTION: &str = r#"{"optional":"#;
     for parameter in function.parameters {
-        let whole = (parameter.ty.describe)();
-        let mut description = whole.as_str();
-        if function.form == super::Form::Fields {
-            // The library reads the outermost option of a named parameter itself.
-            description = description.strip_prefix(OPTION).unwrap_or(description);
-        }
-        let Some((before, _)) = description.split_once(&OPTION.repeat(2)) else { continue };
-        // A field is described as `[["name"],TYPE]`, so the last name before the type is its own.
-        let field = match before.rsplit_once("[[\"") {
-            Some((_, names)) => names.split('"').next().unwrap_or(names),
-            None => parameter.name,
-        };
+        let found = described_nested_option(parameter, function.form)
+            .or_else(|| super::null_probes::field_that_loses_null(&parameter.ty));
+        let Some(field) = found else { continue };
         let function = function.name;
         return Err(Error::other(format_args!(
             "`{field}` in the arguments of `{function}` has an Option<Option<..>>, and would read null as absence. \
@@ -44,6 +32,25 @@ fn check_nulls(function: &super::Function) -> Result<()> {
         )));
     }
     Ok(())
+}
+
+/// Searches the description of a parameter's type (`store/stored_type.rs`). Returns the name of the field.
+#[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
+fn described_nested_option(parameter: &super::Field, form: super::Form) -> Option<String> {
+    const OPTION: &str = r#"{"optional":"#;
+    let whole = (parameter.ty.describe)();
+    let mut description = whole.as_str();
+    if form == super::Form::Fields {
+        // The library reads the outermost option of a named parameter itself.
+        description = description.strip_prefix(OPTION).unwrap_or(description);
+    }
+    let (before, _) = description.split_once(&OPTION.repeat(2))?;
+    // A field is described as `[["name"],TYPE]`, so the last name before the type is its own.
+    let field = match before.rsplit_once("[[\"") {
+        Some((_, names)) => names.split('"').next().unwrap_or(names),
+        None => parameter.name,
+    };
+    Some(field.to_owned())
 }
 
 /// Panics if `error` has a name that the schema of `M` would lack.

@@ -65,7 +65,7 @@ pub struct ValueType {
     pub(super) some_null: fn() -> Option<AnyValue>,
     #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
     pub(super) describe: fn() -> String,
-    #[cfg(feature = "schema")]
+    #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
     pub(crate) schema: fn(&mut schemars::SchemaGenerator) -> schemars::Schema,
 }
 
@@ -99,7 +99,7 @@ impl ValueType {
             some_null: || None,
             #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
             describe: String::new,
-            #[cfg(feature = "schema")]
+            #[cfg(any(feature = "schema", not(target_arch = "wasm32")))]
             schema: schemars::SchemaGenerator::subschema_for::<T>,
         }
     }

@@ -82,7 +82,10 @@ pub(crate) fn timer<M: Module>(cx: &mut Context<'_, M>, timer: &Timer<'_>) -> Re
 /// Panics if the module does not list a collection, which would then keep the entries of ended sessions.
 pub(super) fn check_listed<M: Module>(name: &str) {
     let is_listed = M::COLLECTIONS.iter().any(|collection| collection.name() == name);
-    assert!(is_listed, "COLLECTIONS of the module lacks the collection {name:?}");
+    assert!(
+        is_listed,
+        "add the collection {name:?} to #[module(collections(..))], or to COLLECTIONS"
+    );
 }
 
 /// Adds an existing session to the collections that lack it. Closes the session if the module refuses it.

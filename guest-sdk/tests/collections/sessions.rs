@@ -128,5 +128,5 @@ fn collection_must_be_listed() {
     let mut sim = Sim::native::<Tested>();
     let ann = sim.session(&[]);
     let failure = sim.call(ann, Command::Forget).unwrap_err().to_string();
-    assert!(failure.contains("lacks the collection \"forgotten\""), "{failure}");
+    assert!(failure.contains("add the collection \"forgotten\""), "{failure}");
 }
